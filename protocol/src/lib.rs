@@ -4,6 +4,7 @@
 //! - [`messages`]: the structs of all requests, responses and coordinator records, generated from `protocol/schema`;
 //! - [`wire`]: the primitive types, the bounded [`Decoder`] and the [`Encoder`] that shares large records;
 //! - [`frame`]: whole frames with length prefix and [`header`];
+//! - [`acl`]: the entries of access control lists;
 //! - [`api`]: API keys and header versions;
 //! - [`error`]: Kafka's error codes;
 //! - [`client`]: what clients make of Metadata, and ask in the same way;
@@ -17,6 +18,7 @@
 //! - [`uuid_text`](mod@uuid_text): ids as Kafka writes them;
 //! - [`zookeeper`]: ZooKeeper's protocol, for its clients.
 
+pub mod acl;
 pub mod api;
 pub mod client;
 pub mod compression;

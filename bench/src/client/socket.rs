@@ -12,11 +12,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use broker_runtime::TcpStream;
-use broker_tls::session::Broken;
 use bytes::Bytes;
 use client_security::{Connector, tls};
 use futures::io::{AsyncRead, AsyncWrite};
 use kafka_client::ClientError;
+use kafka_tls::session::Broken;
 use protocol::wire::Few;
 use rustls::CipherSuite;
 

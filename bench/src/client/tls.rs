@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use broker_tls::session::{Broken, Opened, Records, Session};
+use kafka_tls::session::{Broken, Opened, Records, Session};
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, ClientConfig, Error};

@@ -1,210 +1,50 @@
-//! One entry of an access control list, and the filters that find entries. Numbers and rules are those of Kafka's `org.apache.kafka.common.acl` and `.resource`.
+//! Which entries of an access control list are valid, whom they apply to, and the filters that find them.
 
-use std::fmt;
 use std::net::IpAddr;
+
+pub use protocol::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
 
 use crate::error::CoordError;
 use crate::security::principal::{Principal, USER};
 use crate::security::subnet::Subnet;
 
-/// The one name that the cluster has as a resource.
-pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// As a literal name: every resource of the type. As a name or a host of an entry: everybody, everywhere.
-pub const WILDCARD: &str = "*";
-
-/// An enum whose variants have Kafka's numbers, and names as Kafka's tools write them.
-macro_rules! numbered {
-    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $number:literal $text:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $name { $($(#[$variant_doc])* $variant,)* }
-
-        impl $name {
-            /// All of them.
-            pub const ALL: &[$name] = &[$($name::$variant,)*];
-
-            /// Kafka's number.
-            pub fn wire(self) -> i8 {
-                match self { $($name::$variant => $number,)* }
-            }
-
-            /// What has this number; none for `UNKNOWN`, `ANY` and numbers of the future.
-            pub fn from_wire(number: i8) -> Option<$name> {
-                match number { $($number => Some($name::$variant),)* _ => None }
-            }
-
-            /// The name, as in Kafka's tools.
-            pub fn name(self) -> &'static str {
-                match self { $($name::$variant => $text,)* }
-            }
-
-            /// What has this name, in whatever case, with or without underscores.
-            pub fn from_name(name: &str) -> Option<$name> {
-                let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
-                Self::ALL.iter().copied().find(|known| plain(known.name()) == plain(name))
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(self.name())
-            }
-        }
-    };
-}
-
-numbered! {
-    /// What something can be done to.
-    ResourceType {
-        /// A topic.
-        Topic = 2 "TOPIC",
-        /// A group of whatever type.
-        Group = 3 "GROUP",
-        /// The cluster as a whole.
-        Cluster = 4 "CLUSTER",
-        /// A transactional id.
-        TransactionalId = 5 "TRANSACTIONAL_ID",
-        /// A delegation token.
-        DelegationToken = 6 "DELEGATION_TOKEN",
-        /// A user, for whom somebody else makes tokens.
-        User = 7 "USER",
-    }
-}
-
-numbered! {
-    /// How an entry names resources.
-    PatternType {
-        /// The resource of exactly this name; `*` is every resource.
-        Literal = 3 "LITERAL",
-        /// Every resource whose name begins so.
-        Prefixed = 4 "PREFIXED",
-    }
-}
-
-numbered! {
-    /// What can be done.
-    Operation {
-        /// Everything.
-        All = 2 "ALL",
-        /// Fetch, take part in a group.
-        Read = 3 "READ",
-        /// Produce.
-        Write = 4 "WRITE",
-        /// Create topics.
-        Create = 5 "CREATE",
-        /// Delete topics, records, groups.
-        Delete = 6 "DELETE",
-        /// Change partitions, ACLs, users.
-        Alter = 7 "ALTER",
-        /// Know that it is there.
-        Describe = 8 "DESCRIBE",
-        /// What brokers do.
-        ClusterAction = 9 "CLUSTER_ACTION",
-        /// See configs.
-        DescribeConfigs = 10 "DESCRIBE_CONFIGS",
-        /// Change configs.
-        AlterConfigs = 11 "ALTER_CONFIGS",
-        /// Produce with a producer id.
-        IdempotentWrite = 12 "IDEMPOTENT_WRITE",
-        /// Make delegation tokens for a user.
-        CreateTokens = 13 "CREATE_TOKENS",
-        /// See a user's delegation tokens.
-        DescribeTokens = 14 "DESCRIBE_TOKENS",
-        /// Take part in a two-phase commit.
-        TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
-    }
-}
-
-numbered! {
-    /// What an entry does.
-    Permission {
-        /// Forbids, whatever else allows.
-        Deny = 2 "DENY",
-        /// Allows.
-        Allow = 3 "ALLOW",
-    }
-}
-
-impl ResourceType {
-    /// What can be done to a resource of this type, as Kafka's `AclEntry.supportedOperations` tells clients who ask what they may do.
-    pub fn operations(self) -> &'static [Operation] {
-        use Operation::{
-            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-            DescribeTokens, IdempotentWrite, Read, Write,
-        };
-        match self {
-            ResourceType::Topic => {
-                &[Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs]
-            }
-            ResourceType::Group => &[Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-            ResourceType::Cluster => {
-                &[Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
-            }
-            ResourceType::TransactionalId => &[Describe, Write],
-            ResourceType::DelegationToken => &[Describe],
-            ResourceType::User => &[CreateTokens, DescribeTokens],
-        }
-    }
-}
-
-/// One entry: who may, or may not, do what to which resources, from where.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AclBinding {
-    /// The resources' type.
-    pub resource_type: ResourceType,
-    /// Their name, or how their names begin.
-    pub resource_name: String,
-    /// Which of these.
-    pub pattern_type: PatternType,
-    /// `User:alice`, or `User:*`.
-    pub principal: String,
-    /// An address, a subnet in CIDR notation, or `*`.
-    pub host: String,
-    /// What is done.
-    pub operation: Operation,
-    /// Whether it is allowed or forbidden.
-    pub permission: Permission,
-}
-
-impl AclBinding {
     /// Refuses what can never match anything, in Kafka's words.
     ///
     /// # Errors
     /// INVALID_REQUEST.
-    pub fn check(&self) -> Result<(), CoordError> {
+    pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
         let invalid = |text: String| Err(CoordError::InvalidRequest(text));
-        if self.resource_name.is_empty() {
+        if entry.resource_name.is_empty() {
             return invalid("Invalid empty resource name".to_owned());
         }
-        if self.resource_type == ResourceType::Cluster && self.resource_name != CLUSTER_NAME {
+        if entry.resource_type == ResourceType::Cluster && entry.resource_name != CLUSTER_NAME {
             return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
         }
-        if Principal::parse(&self.principal).is_none() {
+        if Principal::parse(entry: &AclBinding.principal).is_none() {
             return invalid(format!(
                 "Could not parse principal from `{}` (expected TYPE:NAME, such as User:alice)",
-                self.principal
+                entry.principal
             ));
         }
-        if self.host != WILDCARD && Subnet::parse(&self.host).is_none() {
+        if entry.host != WILDCARD && Subnet::parse(entry: &AclBinding.host).is_none() {
             // Kafka takes it and never matches it.
             return invalid(format!(
                 "Invalid host `{}`: expected an IP address, a subnet such as 10.0.0.0/8, or * for all hosts",
-                self.host
+                entry.host
             ));
         }
         Ok(())
     }
 
     /// Whether the entry is about this principal.
-    pub fn is_for(&self, principal: &Principal) -> bool {
-        principal.is(&self.principal) || self.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
+    pub fn is_for(entry: &AclBinding, principal: &Principal) -> bool {
+        principal.is(entry: &AclBinding.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
     }
 
     /// Whether the entry is about clients at this address. Addresses are compared, not their texts.
-    pub fn is_from(&self, host: IpAddr) -> bool {
-        self.host == WILDCARD || Subnet::parse(&self.host).is_some_and(|subnet| subnet.contains(host))
+    pub fn is_from(entry: &AclBinding, host: IpAddr) -> bool {
+        entry.host == WILDCARD || Subnet::parse(entry: &AclBinding.host).is_some_and(|subnet| subnet.contains(host))
     }
-}
 
 /// How a filter looks at patterns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -309,16 +149,16 @@ pub(crate) mod tests {
     #[test]
     fn entries_that_could_never_match_are_refused() {
         let sound = entry("ALLOW READ TOPIC LITERAL t");
-        assert_eq!(sound.check(), Ok(()));
+        assert_eq!(check(&sound), Ok(()));
         let host = |host: &str| AclBinding { host: host.into(), ..sound.clone() };
-        assert!(host("10.0.0.1").check().is_ok() && host("::1").check().is_ok());
+        assert!(check(&host("10.0.0.1")).is_ok() && check(&host("::1")).is_ok());
         for wrong in [
             host("localhost"),
             AclBinding { resource_name: String::new(), ..sound.clone() },
             AclBinding { resource_type: ResourceType::Cluster, ..sound.clone() },
             AclBinding { principal: "alice".into(), ..sound.clone() },
         ] {
-            assert!(matches!(wrong.check(), Err(CoordError::InvalidRequest(_))), "{wrong:?}");
+            assert!(matches!(check(&wrong), Err(CoordError::InvalidRequest(_))), "{wrong:?}");
         }
     }
 
@@ -342,8 +182,8 @@ pub(crate) mod tests {
     fn addresses_are_compared_and_not_their_texts() {
         let from = |host: &str| AclBinding { host: host.into(), ..entry("ALLOW READ TOPIC LITERAL t") };
         let client = |text: &str| text.parse::<IpAddr>().unwrap();
-        assert!(from("0:0:0:0:0:0:0:1").is_from(client("::1")));
-        assert!(from("10.0.0.1").is_from(client("::ffff:10.0.0.1")));
-        assert!(!from("10.0.0.1").is_from(client("10.0.0.10")));
+        assert!(is_from(&from("0:0:0:0:0:0:0:1"), client("::1")));
+        assert!(is_from(&from("10.0.0.1"), client("::ffff:10.0.0.1")));
+        assert!(!is_from(&from("10.0.0.1"), client("10.0.0.10")));
     }
 }

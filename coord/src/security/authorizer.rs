@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::acl;
 use super::acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use super::acls::Acls;
 use super::principal::Principal;
@@ -117,7 +118,7 @@ pub fn decide<'a>(acls: &'a Acls, rules: &Rules, asker: Asker<'_>, question: Que
     let mut is_known = false;
     for entry in acls.about(question.resource_type, question.name) {
         is_known = true;
-        if !entry.is_for(asker.principal) || !entry.is_from(asker.host) {
+        if !acl::is_for(entry, asker.principal) || !acl::is_from(entry, asker.host) {
             continue;
         }
         match entry.permission {
@@ -167,8 +168,8 @@ pub fn allows_any(
     let mine = |permission| {
         acls.of_type(resource_type).filter(move |entry| {
             entry.permission == permission
-                && entry.is_for(asker.principal)
-                && entry.is_from(asker.host)
+                && acl::is_for(entry, asker.principal)
+                && acl::is_from(entry, asker.host)
                 && denies(entry.operation, operation)
         })
     };

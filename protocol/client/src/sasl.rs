@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use broker_kerberos::{ClientExchange, Identity};
+use kafka_kerberos::{ClientExchange, Identity};
 use protocol::ErrorCode;
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::scram::{self, Mechanism};

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use broker_tls::subject::Subject;
+use kafka_tls::subject::Subject;
 
 /// A DER element of up to 255 bytes.
 fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

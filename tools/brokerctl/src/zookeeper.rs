@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
-use broker_kerberos::ClientExchange;
 use client_security::Connector;
 use kafka_client::Credentials;
+use kafka_kerberos::ClientExchange;
 use protocol::sasl::digest_md5::Response;
 use protocol::zookeeper::{
     ConnectRequest, ConnectResponse, ErrorCode, Event, EventKind, JuteError, LENGTH_BYTES, OpCode, Reader,

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use broker_kerberos::Identity;
 use kafka_client::Credentials;
+use kafka_kerberos::Identity;
 use protocol::jaas::{self, LoginModule};
 use protocol::properties;
 use protocol::sasl::scram::Mechanism as Scram;
@@ -18,12 +18,12 @@ const PATH_OPTIONS: [&str; 4] = ["keyTab", "ticketCache", "ssl.truststore.locati
 pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     let known = [
         &Scram::ALL.map(Scram::name)[..],
-        &[plain::NAME, bearer::NAME, broker_kerberos::NAME, digest_md5::NAME],
+        &[plain::NAME, bearer::NAME, kafka_kerberos::NAME, digest_md5::NAME],
     ]
     .concat();
     let module = login_module(all)?;
     let default =
-        if module.class.ends_with(".DigestLoginModule") { digest_md5::NAME } else { broker_kerberos::NAME };
+        if module.class.ends_with(".DigestLoginModule") { digest_md5::NAME } else { kafka_kerberos::NAME };
     let wanted = all.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or(default);
     let mechanism = *known.iter().find(|name| **name == wanted).ok_or_else(|| {
         SettingsError(format!("sasl.mechanism = {wanted} is not supported; allowed: {}", known.join(", ")))
@@ -38,7 +38,7 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     let mut credentials = Credentials { mechanism, ..Credentials::default() };
     match mechanism {
         bearer::NAME => credentials.bearer = Some(oauth::source(all.clone(), module.clone())?),
-        broker_kerberos::NAME => {
+        kafka_kerberos::NAME => {
             all.jvm.apply_krb5_conf()?;
             let keytab =
                 module.option("keyTab").filter(|_| module.is_enabled("useKeyTab")).map(str::to_owned);

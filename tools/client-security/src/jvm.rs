@@ -25,7 +25,7 @@ impl JvmOptions {
     /// The file cannot be read, or it is too late.
     pub fn apply_krb5_conf(&self) -> Result<(), SettingsError> {
         let Some(file) = self.file(KRB5_CONF)? else { return Ok(()) };
-        broker_kerberos::set_config_file(file)
+        kafka_kerberos::set_config_file(file)
             .map_err(|reason| SettingsError(format!("KAFKA_OPTS: {KRB5_CONF}: {reason}")))
     }
 

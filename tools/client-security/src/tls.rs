@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use broker_tls::stores::{Keystore, Source, trusted_certificates};
-use broker_tls::trusted::{Entry, is_ca};
-use broker_tls::{ciphers, version1};
+use kafka_tls::stores::{Keystore, Source, trusted_certificates};
+use kafka_tls::trusted::{Entry, is_ca};
+use kafka_tls::{ciphers, version1};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use broker_oauth::bearer::ClaimRules;
-use broker_tls::ciphers;
 use coord::config::ConfigType;
 use coord::security::{Principal, Rules};
+use kafka_tls::ciphers;
 use protocol::sasl::{bearer, plain, scram};
 use rustls::crypto::CryptoProvider;
 
@@ -120,8 +120,8 @@ impl Config {
     }
 
     /// What a listener with these settings accepts Kerberos tickets for.
-    pub fn kerberos_service(&self) -> Option<broker_kerberos::Service> {
-        Some(broker_kerberos::Service {
+    pub fn kerberos_service(&self) -> Option<kafka_kerberos::Service> {
+        Some(kafka_kerberos::Service {
             keytab: self.sasl_kerberos_keytab.clone()?,
             principal: self.sasl_kerberos_principal.clone(),
             name: self.sasl_kerberos_service_name.clone(),
@@ -221,7 +221,7 @@ impl Config {
             offered.push(plain::NAME);
             offered.extend(self.sasl_oauthbearer_jwks_endpoint_url.as_ref().map(|_| bearer::NAME));
         }
-        offered.extend(self.sasl_kerberos_keytab.as_ref().map(|_| broker_kerberos::NAME));
+        offered.extend(self.sasl_kerberos_keytab.as_ref().map(|_| kafka_kerberos::NAME));
         offered.retain(|name| self.sasl_enabled_mechanisms.0.iter().any(|enabled| enabled == name));
         offered
     }

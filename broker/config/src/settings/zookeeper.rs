@@ -116,7 +116,7 @@ impl Config {
     /// The SASL mechanisms of the ZooKeeper port, of which these are the settings.
     pub fn zookeeper_mechanisms(&self) -> Vec<&'static str> {
         let digest = (!self.sasl_jaas_config.0.is_empty()).then_some(digest_md5::NAME);
-        digest.into_iter().chain(self.sasl_kerberos_keytab.as_ref().map(|_| broker_kerberos::NAME)).collect()
+        digest.into_iter().chain(self.sasl_kerberos_keytab.as_ref().map(|_| kafka_kerberos::NAME)).collect()
     }
 
     /// Where ZooKeeper's clients connect, and whether somebody has asked for that place. A port is taken without being asked for only where everybody may do everything, and

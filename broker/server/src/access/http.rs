@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::settings::security::ClientAuth;
-use broker_tls::subject::Subject;
 use coord::metadata::SecurityImage;
 use coord::security::{Principal, Rules};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use kafka_tls::subject::Subject;
 use protocol::sasl::{bearer, plain};
 
 use super::login;

@@ -18,12 +18,12 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_oauth::bearer::{Bearer, BearerError};
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::{self as runtime, random_bits};
-use broker_tls::subject::Subject;
 use coord::metadata::SecurityImage;
 use coord::security::decoy::Decoy;
 use coord::security::mapping::SubjectMapping;
 use coord::security::sasl::{LoginError, ScramExchange, Step, Surroundings};
 use coord::security::{Principal, ScramCredential, UserLine};
+use kafka_tls::subject::Subject;
 use protocol::ErrorCode;
 use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMechanism};
 use protocol::sasl::{bearer, is_same_secret, plain};
@@ -183,9 +183,9 @@ pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bo
     let method = match ScramMechanism::from_name(mechanism) {
         Some(scram) => Method::Scram(ScramExchange::new(scram)),
         None if mechanism == bearer::NAME => Method::Bearer,
-        None if mechanism == broker_kerberos::NAME => {
+        None if mechanism == kafka_kerberos::NAME => {
             let service = shard.live().listeners[usize::from(connection.listener.0)].kerberos_service();
-            Method::Kerberos(service.map(broker_kerberos::ServerExchange::new).map(Box::new))
+            Method::Kerberos(service.map(kafka_kerberos::ServerExchange::new).map(Box::new))
         }
         None => Method::Plain,
     };
@@ -224,11 +224,11 @@ pub async fn step(
             scram.step(message, &users).map_err(|error| error.to_string())
         }
         Method::Kerberos(kerberos) => match kerberos::step(&shard.background, kerberos, message).await {
-            Ok(broker_kerberos::Step::Challenge(message)) => {
+            Ok(kafka_kerberos::Step::Challenge(message)) => {
                 connection.login.borrow_mut().exchange = Some(exchange);
                 return Ok(Answer { message, lifetime_ms: 0 });
             }
-            Ok(broker_kerberos::Step::Done { principal, user }) => user
+            Ok(kafka_kerberos::Step::Done { principal, user }) => user
                 .map(|user| Step::Done { user, message: String::new() })
                 .ok_or_else(|| format!("no rule in sasl.kerberos.principal.to.local.rules maps {principal}")),
             Err(reason) => Err(reason),

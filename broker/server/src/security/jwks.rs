@@ -14,7 +14,7 @@ use broker_engine::node::BrokerInfo;
 use broker_oauth::bearer::TokenKeys;
 use broker_oauth::jwk::{KeySet, SymmetricKeys};
 use broker_runtime::metrics::Samples;
-use broker_tls::stores::{self, trusted_certificates};
+use kafka_tls::stores::{self, trusted_certificates};
 use percent_encoding::percent_decode_str;
 use rustls::crypto::aws_lc_rs;
 use ureq::Agent;

@@ -1,7 +1,7 @@
 //! Runs the steps of a Kerberos login on a background thread, because they read the keytab and write the replay cache.
 
-use broker_kerberos::{ServerExchange, Step};
 use broker_runtime::Background;
+use kafka_kerberos::{ServerExchange, Step};
 
 /// The exchange is put back only if it continues.
 pub(crate) async fn step(

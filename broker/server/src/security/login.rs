@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use broker_runtime::clock::wall_clock_ms;
-use broker_tls::subject::{Subject, ends_s};
 use broker_transport::net::tls::Broken;
 use coord::security::sasl::ScramExchange;
 use coord::security::{Principal, ScramCredential};
+use kafka_tls::subject::{Subject, ends_s};
 use rustls::CertificateError;
 
 use super::Session;
@@ -64,5 +64,5 @@ pub(crate) enum Method {
     Plain,
     Bearer,
     /// None while a background thread has it.
-    Kerberos(Option<Box<broker_kerberos::ServerExchange>>),
+    Kerberos(Option<Box<kafka_kerberos::ServerExchange>>),
 }

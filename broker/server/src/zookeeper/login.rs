@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use broker_config::Config;
 use broker_config::settings::security::ClientAuth;
-use broker_kerberos::{ServerExchange, Step};
 use broker_runtime::clock::wall_clock_ms;
 use broker_runtime::{self as runtime, random_bits};
-use broker_tls::subject::{Subject, ends_s};
 use coord::znode::Identity;
+use kafka_kerberos::{ServerExchange, Step};
+use kafka_tls::subject::{Subject, ends_s};
 use protocol::sasl::digest_md5::{self, Response};
 
 use crate::security::kerberos;

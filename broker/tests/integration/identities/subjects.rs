@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use broker_tls::subject::Subject;
 use brokerctl::client::{Connection, Connector};
 use client_security::ClientSecurity;
 use client_security::settings::{Credentials, Tls};
 use coord::security::{AclBinding, Operation, PatternType, Permission, ResourceType};
+use kafka_tls::subject::Subject;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::{CreateDelegationTokenRequest, DescribeDelegationTokenRequest};

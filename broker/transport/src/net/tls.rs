@@ -8,13 +8,14 @@ mod tests;
 
 use std::sync::Arc;
 
-use broker_tls::session::RECORD_CONTENT_BYTES;
 use bytes::Bytes;
+use kafka_tls::session::RECORD_CONTENT_BYTES;
 use rustls::server::UnbufferedServerConnection;
 use rustls::{Error, ServerConfig};
 
 use super::send::Outgoing;
-pub use broker_tls::session::{Broken, Opened, Records, Session, Side, sealed_bytes};
+
+pub use kafka_tls::session::{Broken, Opened, Records, Session, Side, sealed_bytes};
 
 /// So much is sealed ahead of what the socket has taken.
 pub const SEAL_BYTES: usize = 64 * 1024;

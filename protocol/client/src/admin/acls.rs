@@ -1,6 +1,6 @@
 //! Access control lists.
 
-use coord::security::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
+use protocol::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use protocol::messages::describe_acls::DescribeAclsRequest;

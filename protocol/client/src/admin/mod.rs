@@ -1,6 +1,5 @@
 //! Administrative operations.
 
-#[cfg(feature = "acls")]
 mod acls;
 mod backup;
 mod cluster;
@@ -17,7 +16,6 @@ mod tiering;
 mod topics;
 mod users;
 
-#[cfg(feature = "acls")]
 pub use acls::AclFilter;
 pub use backup::{
     MissingRecords, QuarantinedObject, RebuiltRange, ReclaimPlan, RestoredTopic, VerifiedPoint,

@@ -8,5 +8,4 @@ mod mock;
 mod reassignments;
 mod routing;
 mod share;
-#[cfg(feature = "acls")]
 mod transactions;

@@ -3,7 +3,7 @@
 //! Doing this to a live transaction breaks atomicity, because its producer can still commit in the other partitions. Unless forced,
 //! the abort therefore requires proof that no coordinator has the transaction.
 
-use coord::security::acl::{PatternType, ResourceType};
+use protocol::acl::{PatternType, ResourceType};
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
 use protocol::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};

@@ -1,12 +1,10 @@
 //! Transactions.
 
-#[cfg(feature = "acls")]
 mod abort;
 mod describe;
 mod hanging;
 mod producer;
 
-#[cfg(feature = "acls")]
 pub use abort::{AbortError, AbortPlan, AbortRisk};
 pub use describe::{TransactionDescription, TransactionListing};
 pub use hanging::{DEFAULT_HANGING_IDLE_SECONDS, OpenTransaction};

@@ -65,7 +65,7 @@ impl Login<'_> {
 
     fn keytab_module(&self) -> Option<&LoginModule> {
         let module = self.of_class(&KERBEROS_MODULES).find(|module| module.option("keyTab").is_some());
-        module.filter(|_| self.mechanism == broker_kerberos::NAME)
+        module.filter(|_| self.mechanism == kafka_kerberos::NAME)
     }
 
     /// Sets a setting of the listener. This broker's own settings take precedence.
@@ -116,7 +116,7 @@ impl FromKafka {
             match login.mechanism.as_str() {
                 plain::NAME => self.settle_plain(login, merged)?,
                 bearer::NAME => settle_bearer(login, merged)?,
-                broker_kerberos::NAME => settle_kerberos(login, merged)?,
+                kafka_kerberos::NAME => settle_kerberos(login, merged)?,
                 _ => scram_users += &self.scram_users(login),
             }
         }
@@ -153,8 +153,8 @@ impl FromKafka {
             // Release 0.2.0 rejected the name GSSAPI.
             self.has_new_credentials = true;
         } else if own.bootstrap_users_file.is_none() {
-            merged.apply(KAFKAS_DEFAULT, &mechanisms, broker_kerberos::NAME)?;
-            logins.retain(|login| login.mechanism == broker_kerberos::NAME);
+            merged.apply(KAFKAS_DEFAULT, &mechanisms, kafka_kerberos::NAME)?;
+            logins.retain(|login| login.mechanism == kafka_kerberos::NAME);
         }
         Ok(logins)
     }

@@ -46,7 +46,7 @@ pub async fn handle(call: Call) -> Answer {
 pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
         // GSSAPI ends with the client's message.
-        Ok(_) if connection.login.borrow().mechanism == Some(broker_kerberos::NAME) => {
+        Ok(_) if connection.login.borrow().mechanism == Some(kafka_kerberos::NAME) => {
             DispatchOutcome::NoResponse
         }
         Ok(answer) => {

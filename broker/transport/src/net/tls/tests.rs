@@ -1,7 +1,7 @@
 //! Both sides of a session in memory, whatever the pieces in which bytes arrive.
 
-use broker_tls::session::RECORD_BYTES_MAX;
 use bytes::Bytes;
+use kafka_tls::session::RECORD_BYTES_MAX;
 use rustls::client::UnbufferedClientConnection;
 
 use super::*;

@@ -199,7 +199,7 @@ impl EntryArgs {
                     operation: *operation,
                     permission: if self.deny { Permission::Deny } else { Permission::Allow },
                 };
-                entry.check().map_err(|error| CtlError::Usage(error.to_string()))?;
+                coord::security::acl::check(&entry).map_err(|error| CtlError::Usage(error.to_string()))?;
                 entries.push(entry);
             }
         }

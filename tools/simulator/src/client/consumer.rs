@@ -1,0 +1,126 @@
+//! A consumer that reads every partition, from leaders and from followers, and sees everything from where it began once and in order.
+//!
+//! It begins where ListOffsets says, and before it reads in another leader epoch it asks the leader where the epoch of its position ended, as real clients do
+//! (KIP-320). If that is below its position, or not known, it would begin anew, and skip records or read them twice. Nothing that is committed gets lost here, so
+//! that must never happen.
+
+use std::collections::BTreeMap;
+
+use coord::types::LeaderEpoch;
+use storage::{Offset, TopicIdPartition};
+
+use super::{Base, ClientEnv};
+use crate::message::{OffsetSpec, PartitionMetadata, Request, Response};
+use crate::oracle::Oracle;
+
+/// Where a consumer is in a partition.
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    offset: Offset,
+    /// That of the record before, or what the leader has named with the offset.
+    epoch: LeaderEpoch,
+    /// In which epoch a leader has last said that its log holds the position.
+    validated_in: LeaderEpoch,
+}
+
+/// What a request was about: a partition, and its leader epoch as the consumer knew it.
+type Asked = (TopicIdPartition, LeaderEpoch);
+
+/// See the module.
+#[derive(Debug)]
+pub struct Consumer {
+    base: Base<Asked>,
+    positions: BTreeMap<TopicIdPartition, Position>,
+    /// Where it begins to read.
+    reset: OffsetSpec,
+    pace_us: u64,
+}
+
+impl Consumer {
+    /// A consumer that asks about so often. One that begins at the end forgets its positions now and then, and begins anew.
+    pub fn new(reset: OffsetSpec, pace_us: u64) -> Self {
+        Consumer { base: Base::default(), positions: BTreeMap::new(), reset, pace_us }
+    }
+
+    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh(env);
+        if !self.base.timed_out(env.now_us).is_empty() {
+            self.base.wants_metadata = true;
+        }
+        if self.reset == OffsetSpec::Latest && !env.is_ending && env.random.one_in(20) {
+            self.base.asked.clear();
+            self.positions.clear();
+        }
+        let partitions: Vec<_> = self.base.metadata.data_partitions().cloned().collect();
+        for partition in &partitions {
+            if !self.base.asked.values().any(|(_, (asked, _))| *asked == partition.id) {
+                self.ask(partition, env);
+            }
+        }
+        env.now_us + env.random.between(self.pace_us / 2, self.pace_us * 2)
+    }
+
+    fn ask(&mut self, partition: &PartitionMetadata, env: &mut ClientEnv<'_>) {
+        let (id, leader_epoch) = (partition.id, partition.leader_epoch);
+        let (broker, request) = match self.positions.get(&id) {
+            None => (Some(partition.leader), Request::ListOffset(id, self.reset, leader_epoch)),
+            Some(Position { epoch, validated_in, .. })
+                if *epoch != LeaderEpoch::UNKNOWN && *validated_in < leader_epoch =>
+            {
+                (Some(partition.leader), Request::EndOfEpoch(id, *epoch, leader_epoch))
+            }
+            Some(Position { offset, .. }) => {
+                let nearest = env.random.pick(&partition.replicas).copied();
+                let from = if env.random.one_in(4) { nearest } else { Some(partition.leader) };
+                (from, Request::Fetch(id, *offset, leader_epoch))
+            }
+        };
+        match broker.filter(|broker| broker.is_some()) {
+            Some(broker) => drop(self.base.ask(broker, (id, leader_epoch), request, env)),
+            None => self.base.wants_metadata = true,
+        }
+    }
+
+    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some((id, leader_epoch)) = self.base.answered(number, response) else { return };
+        if let Response::OffsetListed(Ok((offset, epoch))) = response {
+            let position = Position { offset: *offset, epoch: *epoch, validated_in: LeaderEpoch::UNKNOWN };
+            self.positions.insert(id, position);
+            if self.reset == OffsetSpec::Earliest && *offset > Offset::ZERO && env.oracle.is_tiered(id) {
+                env.oracle.out_of_range(id, Offset::ZERO, *offset);
+            }
+            return;
+        }
+        let Some(position) = self.positions.get_mut(&id) else {
+            self.base.wants_metadata = true;
+            return;
+        };
+        match response {
+            Response::EpochEnded(Ok(end)) => {
+                env.oracle.position_validated(id, (position.offset, position.epoch), leader_epoch, *end);
+                position.validated_in = leader_epoch;
+            }
+            Response::Fetched(Ok(batches)) => {
+                env.oracle.read(id, position.offset, batches);
+                if let Some(last) = batches.last() {
+                    (position.offset, position.epoch) = (last.span.end_offset, last.span.leader_epoch);
+                }
+            }
+            Response::OutOfRange(log_start) => {
+                env.oracle.out_of_range(id, position.offset, *log_start);
+                self.positions.remove(&id);
+            }
+            _ => self.base.wants_metadata = true,
+        }
+    }
+
+    pub(super) fn unfinished(&self, oracle: &Oracle) -> Option<String> {
+        let is_behind = |id: &TopicIdPartition| {
+            let position = self.positions.get(id).map(|position| position.offset);
+            oracle.history(*id).is_some_and(|history| position.is_none_or(|offset| offset < history.end()))
+        };
+        let mut partitions = self.base.metadata.data_partitions().map(|partition| partition.id);
+        let id = partitions.find(is_behind)?;
+        Some(format!("a consumer has read {id} up to {:?} only", self.positions.get(&id)))
+    }
+}

@@ -1,0 +1,289 @@
+//! A client of ZooKeeper: it keeps a session over connections that break, and now and then stands still for longer than the session lasts.
+//!
+//! It speaks the real wire protocol. [`work`] says what it asks, [`watches`] what it has to hear of.
+
+mod watches;
+mod work;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use coord::metadata::names::ZNODES_TOPIC;
+use coord::types::{BrokerId, LeaderEpoch};
+use protocol::zookeeper::{
+    self as zk, ConnectRequest, ConnectResponse, ErrorCode, Event, LENGTH_BYTES, Reader, Reply, ReplyHeader,
+    RequestHeader, Writer, xid,
+};
+use watches::Watches;
+use work::Work;
+
+use super::{Base, ClientEnv};
+use crate::message::{Request, Response, ZnodeTraffic};
+use crate::znodes::Answer;
+
+/// Requests without an answer, at most.
+const UNANSWERED_MAX: usize = 3;
+const WELL_FORMED: &str = "frames are written by the same code";
+
+/// See the module.
+#[derive(Debug)]
+pub struct Keeper {
+    base: Base<()>,
+    timeout_ms: i32,
+    session: Session,
+    connection: Option<Connection>,
+    /// Counts connections.
+    connections: u64,
+    /// It has held the lock and given it back since the faults have ended.
+    is_finished: bool,
+}
+
+/// What ends with a session.
+#[derive(Debug, Default)]
+struct Session {
+    /// 0 before it has begun.
+    id: i64,
+    password: Vec<u8>,
+    last_zxid: i64,
+    last_xid: i32,
+    is_closing: bool,
+    watches: Watches,
+    work: Work,
+}
+
+#[derive(Debug)]
+struct Connection {
+    broker: BrokerId,
+    /// Who led the tree in truth when it was opened, and in which epoch.
+    leadership: Option<(BrokerId, LeaderEpoch)>,
+    life: Option<u64>,
+    has_session: bool,
+    heard_us: u64,
+    unanswered: VecDeque<Sent>,
+}
+
+/// A request on its way.
+#[derive(Debug)]
+struct Sent {
+    frame: Bytes,
+    at_us: u64,
+    committed_then: i64,
+}
+
+impl Sent {
+    fn new(frame: Bytes, env: &ClientEnv<'_>) -> Self {
+        Sent { frame, at_us: env.now_us, committed_then: env.oracle.znodes.last_zxid() }
+    }
+}
+
+fn frame_of(xid: i32, request: &zk::Request<'_>) -> Bytes {
+    let mut writer = Writer::frame();
+    request.write(xid, &mut writer);
+    writer.into_frame().into()
+}
+
+/// Who leads the tree in truth.
+fn leadership(env: &ClientEnv<'_>) -> Option<(BrokerId, LeaderEpoch)> {
+    let partition = env.oracle.truth.topic(ZNODES_TOPIC)?.partitions.first()?;
+    Some((partition.leader, partition.leader_epoch))
+}
+
+impl Keeper {
+    /// One whose sessions last so long.
+    pub fn new(timeout_ms: i32) -> Self {
+        Keeper {
+            base: Base::default(),
+            timeout_ms,
+            session: Session::default(),
+            connection: None,
+            connections: 0,
+            is_finished: false,
+        }
+    }
+
+    fn timeout_us(&self) -> u64 {
+        self.timeout_ms as u64 * 1_000
+    }
+
+    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.refresh(env);
+        let is_lost = |connection: &Connection| {
+            env.connection(connection.broker) != connection.life
+                || env.now_us > connection.heard_us + self.timeout_us() * 2 / 3
+        };
+        if self.connection.as_ref().is_some_and(is_lost) || !env.is_ending && env.random.one_in(60) {
+            self.disconnect(env);
+        }
+        match &self.connection {
+            None => self.connect(env),
+            Some(connection) if connection.has_session && connection.unanswered.len() < UNANSWERED_MAX => {
+                self.ask(env);
+            }
+            Some(_) => {}
+        }
+        if !env.is_ending && env.random.one_in(200) {
+            return env.now_us + env.random.between(self.timeout_us() / 2, self.timeout_us() * 3 / 2);
+        }
+        env.now_us + if env.random.one_in(3) { 100 } else { env.random.between(5_000, 80_000) }
+    }
+
+    /// As ZooKeeper's own client does, it sends its watches without waiting for the answer.
+    fn connect(&mut self, env: &mut ClientEnv<'_>) {
+        let known = self.base.metadata.partitions.iter().find(|partition| partition.topic == ZNODES_TOPIC);
+        let leader = known.map(|partition| partition.leader).filter(|leader| leader.is_some());
+        let broker = leader.filter(|_| !env.random.one_in(4)).unwrap_or_else(|| env.any_broker());
+        let Session { id, password, last_zxid, watches, .. } = &self.session;
+        let mut writer = Writer::frame();
+        let timeout_ms = self.timeout_ms;
+        ConnectRequest { last_zxid_seen: *last_zxid, timeout_ms, session_id: *id, password, read_only: None }
+            .write(&mut writer);
+        let watches = frame_of(xid::SET_WATCHES, &watches.request(*last_zxid));
+        let frames = [&writer.into_frame()[..], &watches].concat();
+        self.connections += 1;
+        env.requests.push((broker, self.connections, Request::Znodes(ZnodeTraffic::First(frames.into()))));
+        self.connection = Some(Connection {
+            broker,
+            leadership: leadership(env),
+            // Where nobody listens, the next turn finds the connection broken.
+            life: env.connection(broker).or(Some(0)),
+            has_session: false,
+            heard_us: env.now_us,
+            unanswered: [Sent::new(watches, env)].into(),
+        });
+    }
+
+    fn disconnect(&mut self, env: &mut ClientEnv<'_>) {
+        if let Some(connection) = self.abandon() {
+            env.requests.push((connection.broker, self.connections, Request::Znodes(ZnodeTraffic::Closed)));
+        }
+    }
+
+    /// Gives up the connection, of which the broker knows nothing.
+    fn abandon(&mut self) -> Option<Connection> {
+        self.base.wants_metadata = true;
+        self.session.work.connection_lost();
+        self.connection.take()
+    }
+
+    fn ask(&mut self, env: &mut ClientEnv<'_>) {
+        let session = &mut self.session;
+        session.last_xid += 1;
+        session.is_closing |= !env.is_ending && env.random.one_in(300);
+        let frame = if session.is_closing {
+            env.oracle.znodes.promise(session.id, 0);
+            frame_of(session.last_xid, &zk::Request::Close)
+        } else if self.is_finished {
+            frame_of(xid::PING, &zk::Request::Ping)
+        } else {
+            session.work.next(session.id, session.last_xid, env)
+        };
+        let Some(connection) = &mut self.connection else { return };
+        let request = Request::Znodes(ZnodeTraffic::More(frame.clone()));
+        if !env.is_ending && env.random.one_in(100) {
+            // It is stuck on its way, and arrives when the session may have another connection.
+            let delay_us = env.random.between(100_000, 400_000);
+            env.late_requests.push((delay_us, connection.broker, self.connections, request));
+            self.abandon();
+        } else {
+            env.requests.push((connection.broker, self.connections, request));
+            connection.unanswered.push_back(Sent::new(frame, env));
+        }
+    }
+
+    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let _ = self.base.answered(number, response);
+        let Response::Znodes(delivery) = response else { return };
+        if number != self.connections {
+            return;
+        }
+        let mut frames = Reader::new(&delivery.bytes);
+        while let Ok(Some(frame)) = frames.buffer() {
+            if let Err(text) = self.hear(Reader::new(frame), env) {
+                env.oracle
+                    .fail(env.oracle.znodes_partition(), format!("session {}: {text}", self.session.id));
+            }
+        }
+        if delivery.is_end {
+            self.disconnect(env);
+        }
+    }
+
+    fn hear(&mut self, mut frame: Reader<'_>, env: &mut ClientEnv<'_>) -> Result<(), String> {
+        let timeout_us = self.timeout_us();
+        let Some(connection) = &mut self.connection else { return Ok(()) };
+        connection.heard_us = env.now_us;
+        if !std::mem::replace(&mut connection.has_session, true) {
+            return self.connected(&ConnectResponse::read(&mut frame).expect(WELL_FORMED), env);
+        }
+        let session = &mut self.session;
+        let header = ReplyHeader::read(&mut frame).expect(WELL_FORMED);
+        if header.xid == xid::EVENT {
+            let event = Event::read(&mut frame).expect(WELL_FORMED);
+            env.trace.note(|| format!("session {} hears at {}: {event:?}", session.id, header.zxid));
+            env.oracle.count("events of watches", 1);
+            session.work.event(&event);
+            return session.watches.event(&event, header.zxid, &env.oracle.znodes);
+        }
+        let sent = connection.unanswered.pop_front().ok_or("an answer without a request")?;
+        // A leader that was replaced without knowing it promises nothing. Clocks are a little fast.
+        let is_leader = connection.leadership.is_some_and(|(leader, _)| leader == connection.broker);
+        if is_leader && connection.leadership == leadership(env) && !session.is_closing {
+            env.oracle.znodes.promise(session.id, sent.at_us + timeout_us * 99 / 100);
+        }
+        let has_unlocked = session.answered(&sent, header, frame, env)?;
+        self.is_finished |= has_unlocked && env.is_ending;
+        Ok(())
+    }
+
+    fn connected(&mut self, response: &ConnectResponse<'_>, env: &mut ClientEnv<'_>) -> Result<(), String> {
+        env.trace.note(|| format!("session {} goes on as {}", self.session.id, response.session_id));
+        if response.session_id != 0 {
+            (self.session.id, self.session.password) = (response.session_id, response.password.to_vec());
+            return Ok(());
+        }
+        if env.oracle.znodes.is_alive(self.session.id) {
+            return Err("it is called expired, and has not ended".to_owned());
+        }
+        env.oracle.count("sessions ended", 1);
+        self.session = Session::default();
+        self.disconnect(env);
+        Ok(())
+    }
+
+    pub(super) fn unfinished(&self) -> Option<String> {
+        (!self.is_finished).then(|| format!("the lock does not come to {:?}", self.session))
+    }
+}
+
+impl Session {
+    /// Checks an answer, and goes on from it. Whether the lock was given back.
+    fn answered(
+        &mut self,
+        sent: &Sent,
+        header: ReplyHeader,
+        mut body: Reader<'_>,
+        env: &mut ClientEnv<'_>,
+    ) -> Result<bool, String> {
+        let mut request = Reader::new(&sent.frame[LENGTH_BYTES..]);
+        let RequestHeader { xid, kind } = RequestHeader::read(&mut request).expect(WELL_FORMED);
+        if xid != header.xid || header.zxid < self.last_zxid {
+            return Err(format!("{header:?} answers request {xid}, after zxid {}", self.last_zxid));
+        }
+        self.last_zxid = header.zxid;
+        let answer = Answer {
+            session: self.id,
+            request: zk::Request::read(kind, &mut request).expect(WELL_FORMED),
+            committed_then: sent.committed_then,
+            zxid: header.zxid,
+            reply: match header.error {
+                ErrorCode::OK => Ok(Reply::read(kind, &mut body).expect(WELL_FORMED)),
+                code => Err(code),
+            },
+        };
+        env.trace.note(|| format!("{answer:?}"));
+        env.oracle.count("answers about znodes", 1);
+        env.oracle.znodes.answered(&answer)?;
+        self.watches.answered(&answer, &env.oracle.znodes)?;
+        self.work.answered(&answer, env)
+    }
+}

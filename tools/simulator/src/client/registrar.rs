@@ -1,0 +1,84 @@
+//! A node's copy of the schema registry. It registers and deletes schemas through any broker, and sometimes starts from nothing.
+
+use schemas::registry::{Placement, Record, Replica, Schema, Selector};
+
+use super::{Base, ClientEnv};
+use crate::message::{Request, Response};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Registrar {
+    /// When the request was sent, whether it only reads, and whether the faults were over.
+    base: Base<(u64, bool, bool)>,
+    number: i32,
+    replica: Replica,
+    /// When its last committed write, or read that reached the end, was sent.
+    proven_us: u64,
+    has_final_write: bool,
+    is_finished: bool,
+}
+
+impl Registrar {
+    /// It has read nothing yet.
+    pub fn new(number: i32) -> Self {
+        Registrar { number, ..Registrar::default() }
+    }
+
+    pub(super) fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
+        self.base.timed_out(env.now_us);
+        if self.base.asked.is_empty() && !self.is_finished {
+            if !env.is_ending && env.random.one_in(40) {
+                (self.replica, self.proven_us) = Default::default();
+            }
+            let is_read = !self.replica.is_loaded() || env.random.one_in(3);
+            let records = if is_read { Vec::new() } else { self.decide(env) };
+            env.oracle.schemas.requested(&self.replica.state, &records);
+            let request = self.replica.request(self.number, &records, 0).expect("the records are valid");
+            self.base.ask(
+                env.any_broker(),
+                (env.now_us, is_read, env.is_ending),
+                Request::SchemaLog(request),
+                env,
+            );
+        }
+        env.now_us + env.random.between(5_000, 60_000)
+    }
+
+    fn decide(&self, env: &mut ClientEnv<'_>) -> Vec<Record> {
+        let (state, subject, is_permanent) =
+            (&self.replica.state, format!("s{}", env.random.below(5)), env.random.one_in(2));
+        let schema = Schema { text: format!("schema {}", env.random.below(200)), ..Schema::default() };
+        let decided = match env.random.below(5) {
+            0 => state.delete_subject(&subject, is_permanent).map(|(_, records)| records),
+            1 => state.delete_version(&subject, Selector::Latest, is_permanent).map(|(_, records)| records),
+            _ => state.register(&subject, &schema, Placement::default()).map(|(_, records)| records),
+        };
+        decided.unwrap_or_else(|_| vec![Record::Noop])
+    }
+
+    pub(super) fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let (Some((asked_us, is_read, was_ending)), Response::SchemaLog(response)) =
+            (self.base.answered(number, response), response)
+        else {
+            return;
+        };
+        if is_read && response.is_at_end {
+            self.proven_us = asked_us;
+        }
+        if response.is_appended {
+            (self.proven_us, self.has_final_write) = (asked_us, was_ending);
+            env.oracle.count("changes of schemas", 1);
+        }
+        let checked = match self.replica.apply(response) {
+            Ok(false) => return,
+            Ok(true) => env.oracle.schemas.observe(&self.replica.state, self.proven_us, env.now_us),
+            Err(error) => Err(error.message),
+        };
+        self.is_finished = self.has_final_write;
+        checked.unwrap_or_else(|text| env.oracle.fail(None, text));
+    }
+
+    pub(super) fn unfinished(&self) -> Option<String> {
+        (!self.is_finished).then(|| format!("registrar {} cannot change the schema registry", self.number))
+    }
+}

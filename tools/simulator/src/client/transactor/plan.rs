@@ -1,0 +1,99 @@
+//! One transaction: what is written, and what has become of it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use coord::transaction::Producer;
+use coord::transaction::api::Partitions;
+use protocol::records::{BatchBuilder, BatchOptions};
+use storage::TopicIdPartition;
+
+use crate::client::ClientEnv;
+use crate::message::PartitionMetadata;
+use crate::transactions::Work;
+
+/// Batches of a transaction, at most.
+const WRITES_MAX: u64 = 4;
+
+/// A batch that belongs to a transaction.
+#[derive(Debug)]
+pub struct Write {
+    pub partition: TopicIdPartition,
+    pub base_sequence: i32,
+    pub bytes: Bytes,
+    /// When it was sent first. µs.
+    pub invoked_us: Option<u64>,
+    pub is_written: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Plan {
+    pub work: Work,
+    pub writes: Vec<Write>,
+    /// The partitions of the writes.
+    pub partitions: Partitions,
+    /// Whether the group was told to begin with the same input once more.
+    pub is_set_back: bool,
+}
+
+/// The next sequence number of each partition that has any.
+pub type Sequences = BTreeMap<TopicIdPartition, i32>;
+
+impl Plan {
+    /// A transaction that writes to some of these partitions.
+    pub fn draw(
+        work: Work,
+        producer: Producer,
+        outputs: &[PartitionMetadata],
+        sequences: &mut Sequences,
+        env: &mut ClientEnv<'_>,
+    ) -> Self {
+        let mut plan = Plan { work, writes: Vec::new(), partitions: Partitions::new(), is_set_back: false };
+        for _ in 0..env.random.between(1, WRITES_MAX) {
+            let Some(output) = env.random.pick(outputs) else { break };
+            plan.partitions.entry(output.topic.clone()).or_default().insert(output.id.partition.0);
+            let records = env.random.between(1, 3) as i32;
+            let next = sequences.entry(output.id).or_default();
+            let base_sequence = *next;
+            *next += records;
+            let mut builder = BatchBuilder::new(BatchOptions {
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
+                base_sequence,
+                is_transactional: true,
+                ..BatchOptions::default()
+            });
+            for _ in 0..records {
+                builder.append(
+                    env.now_us as i64 / 1_000,
+                    env.key().as_deref(),
+                    Some(work.encode().as_bytes()),
+                    &[],
+                );
+            }
+            plan.writes.push(Write {
+                partition: output.id,
+                base_sequence,
+                bytes: builder.build().expect("no codec is involved"),
+                invoked_us: None,
+                is_written: false,
+            });
+        }
+        plan
+    }
+
+    /// Whether a batch may be sent: a leader that does not know the producer may take whatever it sees first, unless each transaction has an epoch of its own.
+    pub fn may_send(&self, at: usize, has_own_epoch: bool) -> bool {
+        let before = self.writes[..at].iter();
+        has_own_epoch
+            || before
+                .filter(|write| write.partition == self.writes[at].partition)
+                .all(|write| write.is_written)
+    }
+
+    /// Whether everything that was sent has arrived, as far as anybody knows.
+    pub fn is_settled(&self) -> bool {
+        self.writes.iter().all(|write| write.is_written)
+    }
+}

@@ -1,0 +1,131 @@
+//! Requests of the share group's members. What the broker's shell does with them is reported to the oracle.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_engine::coordinators::ask;
+use broker_engine::coordinators::home::home_of;
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::partitions::{LedPartition, TopicName, find_led, find_topic};
+use broker_engine::node::share_sessions::{CLOSE, Holder};
+use broker_engine::replication::Host;
+use broker_engine::share::acknowledge;
+use broker_engine::share::fetch::{self, ShareFetch};
+use coord::group::GroupCoordinator;
+use coord::share::partition::{AckType, Acknowledgements};
+use protocol::ErrorCode;
+use protocol::messages::ShareGroupHeartbeatRequest;
+use protocol::wire::Few;
+
+use super::groups::context;
+use crate::message::Response;
+use crate::queues::{GROUP, Request, Seen};
+use crate::shard::{ClientRequest, Event, Shard, StoredBatch};
+
+const MAX_WAIT: Duration = Duration::from_millis(150);
+const MAX_BYTES: usize = 8 << 10;
+
+pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, member: usize, request: Request) {
+    let host = Rc::clone(shard);
+    shard.spawn(Box::pin(async move {
+        let response = respond(&host, member, request).await.unwrap_or(Response::Failed);
+        host.answer(client, number, response);
+    }));
+}
+
+async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<Response, ErrorCode> {
+    // The invariants assume the group's configs.
+    if shard.image().group_configs(GROUP).is_empty() {
+        return Ok(Response::Failed);
+    }
+    let key = (GROUP.to_owned(), member.to_string());
+    let holder = shard.share_sessions().open(&key, &[])?.0.holder;
+    let led = |id: storage::TopicIdPartition| {
+        find_led(shard, find_topic(&shard.image(), TopicName::Id(id.topic_id))?, id.partition.0)
+    };
+    match request {
+        Request::Heartbeat => heartbeat(shard, key.1).await,
+        Request::Fetch { id, records, is_strict } => {
+            let fetch = ShareFetch::new(Arc::clone(&holder), records, is_strict, records, MAX_BYTES);
+            acquire(shard, (member, holder), led(id)?, fetch).await
+        }
+        Request::Acknowledge(id, acks) => {
+            let (epoch, types) =
+                (led(id)?.leader_epoch, acks.values().map(|kind| *kind as i8).collect::<Vec<_>>());
+            let batches = acks.keys().zip(types.chunks(1)).map(|(offset, kind)| (*offset, *offset, kind));
+            let durable = acknowledge::apply(
+                shard,
+                &holder,
+                id,
+                &Acknowledgements::parse(batches, true).expect("they ascend"),
+            );
+            shard.tell(Event::Queue(Seen::Acknowledging { id, member, acks: acks.clone() }));
+            durable.await?;
+            let offsets = acks
+                .into_iter()
+                .filter(|(_, kind)| *kind == AckType::Accept)
+                .map(|(offset, _)| offset)
+                .collect();
+            shard.tell(Event::Queue(Seen::Confirmed { id, epoch, offsets }));
+            Ok(Response::Done)
+        }
+        Request::Disconnect => {
+            shard.share_sessions().advance(&key, CLOSE, &[], &[])?;
+            acknowledge::release_all(&**shard, &holder);
+            shard.tell(Event::Queue(Seen::Disconnected { member }));
+            Ok(Response::Done)
+        }
+    }
+}
+
+async fn heartbeat(shard: &Rc<Shard>, member_id: String) -> Result<Response, ErrorCode> {
+    let home = home_of::<_, GroupCoordinator>(&**shard, GROUP)?.partition;
+    let request = ShareGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: member_id.into(),
+        subscribed_topic_names: Some(vec!["t0".into(), "t1".into()]),
+        ..Default::default()
+    };
+    ask::submit(shard, home, None, move |core: &mut GroupCoordinator, now, token| {
+        core.share_group_heartbeat(&context(1, now, token), &request)
+    })
+    .await?;
+    let finished = |core: &GroupCoordinator| {
+        core.share_states().of_group(GROUP).map(|(id, state)| (id, state.records.finished_count())).collect()
+    };
+    ask::read(shard, home, finished).await.map(Response::Finished)
+}
+
+async fn acquire(
+    shard: &Rc<Shard>,
+    (member, holder): (usize, Arc<Holder>),
+    led: LedPartition,
+    fetch: ShareFetch,
+) -> Result<Response, ErrorCode> {
+    shard.timeout(MAX_WAIT, fetch::wait(Rc::clone(shard), holder, Few::one(led), 1)).await;
+    let began_us = shard.virtual_us();
+    let Some((id, result)) = fetch.acquire(Rc::clone(shard), Few::one(led)).await.results.pop() else {
+        return Ok(Response::Done);
+    };
+    let delivery = result?;
+    let batches = StoredBatch::parse_all(&delivery.slices).expect("a fetch returns intact batches");
+    let offsets: Vec<i64> = delivery.acquired.iter().flat_map(|acquired| acquired.offsets.clone()).collect();
+    let is_sent = |offset: &i64| {
+        batches
+            .iter()
+            .filter(|batch| (batch.span.base_offset.0..batch.span.end_offset.0).contains(offset))
+            .count()
+            == 1
+    };
+    assert!(offsets.iter().all(is_sent), "each acquired record is in the response once");
+    shard.tell(Event::Queue(Seen::Delivered {
+        id,
+        epoch: led.leader_epoch,
+        token: delivery.token,
+        member,
+        acquired: delivery.acquired,
+        began_us,
+    }));
+    Ok(Response::Acquired(offsets))
+}

@@ -1,0 +1,127 @@
+//! What transactional producers ask: the broker's own shell decides, and what it answers becomes what they hear.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use broker_engine::data::append::{AppendRules, PartitionAppend};
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::partitions::find_led;
+use broker_engine::replication::Host;
+use broker_engine::transactions::admission::NotAdmitted;
+use broker_engine::transactions::append::{self, TransactionalClient};
+use broker_engine::transactions::offsets::{self, OffsetsClient};
+use broker_engine::transactions::request::request;
+use bytes::Bytes;
+use coord::group::{GroupCoordinator, GroupReply};
+use protocol::ErrorCode;
+use protocol::messages::TxnOffsetCommitRequest;
+use protocol::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
+use protocol::wire::Few;
+use storage::{Offset, TopicIdPartition};
+
+use super::groups::context;
+use crate::message::{Response, TransactionRequest};
+use crate::shard::{ClientRequest, Shard};
+
+/// How long the other replicas may take; the client has given up before.
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Versions of TxnOffsetCommit that clients send: of version 2 of the transaction protocol, and older ones.
+const COMMIT_VERSIONS: [i16; 2] = [5, 4];
+
+/// Answers when it is done.
+pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: TransactionRequest) {
+    let answering = Rc::clone(shard);
+    let host = Rc::clone(shard);
+    // What has to keep its order happens before anything is awaited.
+    let response = async move {
+        match asked {
+            TransactionRequest::Coordinate { transactional_id, request: asked } => {
+                Response::Producer(request(&host, &transactional_id, asked).await)
+            }
+            TransactionRequest::Produce { transactional_id, version, partition, batch } => {
+                Response::Produced(produce(&host, transactional_id, version, partition, batch).await)
+            }
+            TransactionRequest::CommitOffset {
+                transactional_id,
+                version,
+                producer,
+                of,
+                offset,
+                metadata,
+            } => {
+                let client = OffsetsClient { transactional_id, producer, version };
+                let api_version = COMMIT_VERSIONS[usize::from(version < 2)];
+                let home = of.home.partition.0;
+                let request = TxnOffsetCommitRequest {
+                    transactional_id: client.transactional_id.clone().into(),
+                    group_id: of.group.into(),
+                    producer_id: producer.id,
+                    producer_epoch: producer.epoch,
+                    generation_id: -1,
+                    topics: vec![TxnOffsetCommitRequestTopic {
+                        name: of.topic.into(),
+                        partitions: vec![TxnOffsetCommitRequestPartition {
+                            partition_index: of.partition,
+                            committed_offset: offset,
+                            committed_metadata: Some(metadata.into()),
+                            ..Default::default()
+                        }],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                let decision = move |core: &mut GroupCoordinator, now, token| {
+                    core.txn_offset_commit(&context(api_version, now, token), &request)
+                };
+                let committed = offsets::commit(host, home, client, refusal, decision).await;
+                Response::OffsetCommitted(match committed {
+                    Ok(GroupReply::TxnOffsetCommit(reply)) => {
+                        ErrorCode(reply.topics[0].partitions[0].error_code)
+                    }
+                    Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
+                    Err(code) => code,
+                })
+            }
+        }
+    };
+    shard.spawn(Box::pin(async move {
+        let response = response.await;
+        answering.answer(client, number, response);
+    }));
+}
+
+/// What a producer is told whose offsets are not admitted, in versions since 4.
+fn refusal(why: NotAdmitted) -> ErrorCode {
+    match why {
+        NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        NotAdmitted::NotInTransaction => ErrorCode::TRANSACTION_ABORTABLE,
+        NotAdmitted::Fenced(code) => code,
+    }
+}
+
+async fn produce(
+    shard: &Rc<Shard>,
+    transactional_id: String,
+    version: i16,
+    id: TopicIdPartition,
+    records: Bytes,
+) -> Result<Offset, ErrorCode> {
+    let led = {
+        let image = shard.image();
+        let topic = image.topic_by_id(id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        find_led(shard, topic, id.partition.0)?
+    };
+    let client =
+        TransactionalClient { transactional_id, not_in_transaction: ErrorCode::TRANSACTION_ABORTABLE };
+    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records, verdict: None };
+    let rules = AppendRules {
+        allow_zstd: true,
+        wait_until_durable: true,
+        acks_all: true,
+        timeout: PRODUCE_TIMEOUT,
+        transaction_version: version,
+    };
+    let results = append::append_all(shard, &client, Few::one(append), rules).await;
+    let result = results.into_iter().next().expect("one for each append");
+    result.map(|success| Offset(success.base_offset)).map_err(|failure| failure.code)
+}

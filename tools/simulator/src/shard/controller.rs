@@ -1,0 +1,261 @@
+//! The shard as the host of the broker's controller shell: quorum, active controller, registration and heartbeats.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_config::identity::Identity;
+use broker_engine::controller::{
+    AutoRebalance, ControllerConfig, ControllerError, ControllerHost, QuorumEvent, ShardMetadata,
+};
+use broker_engine::data::host::AppendHost;
+use broker_engine::links::DialHost;
+use broker_engine::metadata::{follow, table};
+use broker_engine::node::Error;
+use broker_engine::replication::{Host, LinkedHost, ReplicaLink};
+use broker_runtime::mesh::{HasMesh, Mesh};
+use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Greeting, LinkError, Purpose};
+use bytes::Bytes;
+use coord::config::TopicDefaults;
+use coord::metadata::decide::InternalTopic;
+use coord::metadata::names::GROUP_METADATA_TOPIC;
+use coord::metadata::{Endpoint, MetadataImage, MetadataRecord};
+use coord::quorum::MessageError;
+use coord::types::BrokerId;
+use futures::future::{LocalBoxFuture, pending};
+use protocol::wire::Few;
+use storage::data_dir::FormatVersion;
+use storage::disk::{Disk, FileSystemSpace, SimDisk};
+use uuid::Uuid;
+
+use super::event::Event;
+use super::host::Shard;
+use super::life::data_dir;
+use super::link::SimLink;
+use crate::settings::{self, Settings};
+
+/// What a node's controller keeps across restarts. It is apart from the partition logs, so a full or failing log disk does not affect it.
+#[derive(Clone)]
+pub struct MetadataStorage {
+    /// Holds `metadata.log`.
+    pub disk: SimDisk,
+    /// The content of `meta.properties`, which is written atomically.
+    identity: Rc<RefCell<Option<Identity>>>,
+    /// Whether it replaces storage that was lost, with entries that the node had acknowledged.
+    pub is_replacement: bool,
+}
+
+impl MetadataStorage {
+    /// An empty one.
+    pub fn new(seed: u64) -> Self {
+        MetadataStorage { disk: SimDisk::new(seed), identity: Rc::default(), is_replacement: false }
+    }
+
+    /// What a restore of a backup puts back. The node must be stopped.
+    pub fn back_up(&mut self) -> Self {
+        let identity = Rc::new(RefCell::new(self.identity.borrow().clone()));
+        MetadataStorage { disk: super::logs::copy_of(&mut self.disk), identity, is_replacement: true }
+    }
+
+    /// The directory id, unless the node is rejoining the quorum.
+    pub fn settled_directory(&self) -> Option<Uuid> {
+        self.identity.borrow().as_ref().filter(|known| !known.is_rejoining).map(|known| known.directory_id)
+    }
+}
+
+/// The controller settings of one node: short timeouts, and limits small enough to split messages and force snapshots.
+pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: bool) -> ControllerConfig {
+    let offsets =
+        InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
+    let voters: Vec<BrokerId> = (0..settings.brokers.min(settings::CONTROLLERS)).map(BrokerId).collect();
+    let listener = CLUSTER_LISTENER.to_owned();
+    ControllerConfig {
+        cluster_id: None,
+        has_secret: true,
+        data_dir: PathBuf::from("/"),
+        shards: 1,
+        is_broker: true,
+        is_controller: voters.contains(&me),
+        auto_joins: false,
+        client_endpoints: Vec::new(),
+        cluster_endpoint: Some(Endpoint {
+            listener,
+            host: format!("node-{me}"),
+            port: 9093,
+            security_protocol: 0,
+        }),
+        rack: None,
+        voters,
+        has_local_peers: false,
+        election_timeout: settings::ELECTION_TIMEOUT,
+        heartbeat_interval: settings::HEARTBEAT_INTERVAL,
+        session_timeout: settings::SESSION_TIMEOUT,
+        leader_rebalance_interval: Some(settings::LEADER_REBALANCE_INTERVAL),
+        leader_moves_max: 2,
+        auto_rebalance: rebalances.then_some(AutoRebalance {
+            interval: Duration::from_millis(700),
+            replace_after: Duration::from_millis(1_000),
+            moves_max: 2,
+            reserve_bytes: 0,
+        }),
+        internal_topics: rebalances.then_some(offsets).into_iter().collect(),
+        token_expiry_interval: None,
+        bootstrap_users: Vec::new(),
+        message_bytes_max: 4_096,
+        snapshot_bytes_min: settings::SNAPSHOT_BYTES,
+        planted: settings.planted,
+    }
+}
+
+impl Shard {
+    /// Stops the process on an error from the partition logs, which an injected fault may excuse. The shell never sees such an error, so every
+    /// failure that it reports is its own, and a violation.
+    async fn stop_on_log_error(&self, result: Result<(), impl ToString>) {
+        if let Err(reason) = result.map_err(|error| error.to_string()) {
+            self.fail(reason);
+            pending::<()>().await;
+        }
+    }
+}
+
+impl HasMesh for Shard {
+    fn mesh(&self) -> &Mesh<Self> {
+        &self.mesh
+    }
+}
+
+impl DialHost for Shard {
+    type PeerLink = SimLink;
+
+    async fn dial(self: &Rc<Self>, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
+        let dialed = self.timeout(settings::CONNECT_TIMEOUT, self.links.dial(node, purpose)).await;
+        dialed.unwrap_or(Err(LinkError::Silent))
+    }
+
+    async fn greet(self: &Rc<Self>, node: BrokerId) -> Result<Greeting, LinkError> {
+        self.dial(node, Purpose::Control).await?.close();
+        let cluster_id = self.greetings.borrow().get(&node).copied().unwrap_or_default();
+        Ok(Greeting { cluster_id, format_version: FormatVersion::NEWEST })
+    }
+
+    fn redial_delay(&self, backoff: &mut Backoff) -> Duration {
+        self.link_pause(backoff)
+    }
+}
+
+impl ControllerHost for Shard {
+    fn metadata(&self) -> &ShardMetadata<Self> {
+        &self.metadata
+    }
+
+    fn with_topic_defaults<R>(&self, f: impl FnOnce(&TopicDefaults) -> R) -> R {
+        f(&TopicDefaults::default())
+    }
+
+    fn random_bits(&self) -> u64 {
+        self.random.borrow_mut().bits()
+    }
+
+    fn accept_links(&self, purpose: Purpose, handler: impl Fn(Rc<SimLink>) + 'static) {
+        self.link_handlers.borrow_mut().push((purpose, Box::new(handler)));
+    }
+
+    fn known_cluster_id(&self) -> Uuid {
+        self.cluster_id.get()
+    }
+
+    fn set_cluster_id(&self, cluster_id: Uuid) {
+        self.cluster_id.set(cluster_id);
+    }
+
+    fn read_identity(&self) -> io::Result<Option<Identity>> {
+        Ok(self.disks.metadata.identity.borrow().clone())
+    }
+
+    fn write_identity(&self, identity: &Identity) -> io::Result<()> {
+        self.disks.metadata.identity.replace(Some(identity.clone()));
+        Ok(())
+    }
+
+    /// Simulated disks have no format file.
+    fn raise_format_version(&self, _: FormatVersion) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn disk_space(&self) -> Option<FileSystemSpace> {
+        None
+    }
+
+    fn take_records(
+        self: &Rc<Self>,
+        records: Arc<[MetadataRecord]>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        Box::pin(async move {
+            shard.stop_on_log_error(follow::take_records(&shard, &records).await).await;
+            Ok(())
+        })
+    }
+
+    fn drop_topics(
+        self: &Rc<Self>,
+        next: Arc<MetadataImage>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        Box::pin(async move {
+            shard.stop_on_log_error(follow::drop_topics(&shard, &next).await).await;
+            Ok(())
+        })
+    }
+
+    fn take_image(
+        self: &Rc<Self>,
+        image: MetadataImage,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        Box::pin(async move {
+            shard.stop_on_log_error(follow::take_image(&shard, image).await).await;
+            Ok(())
+        })
+    }
+
+    /// The partitions are on the log disk, not on the one that the shell was started with.
+    fn remove_deleted(self: &Rc<Self>, _: SimDisk) -> LocalBoxFuture<'static, Result<(), Error>> {
+        let shard = Rc::clone(self);
+        Box::pin(async move {
+            let disk = &shard.disks.logs;
+            shard.stop_on_log_error(disk.create_dir_all(data_dir()).await).await;
+            shard.stop_on_log_error(table::remove_deleted(&shard, disk, 0, data_dir()).await).await;
+            Ok(())
+        })
+    }
+
+    /// Simulated brokers forward no client requests: the admin client finds the active controller itself.
+    fn handle_forwarded(
+        self: &Rc<Self>,
+        _: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
+        Box::pin(super::voters::answer(Rc::clone(self), frame))
+    }
+
+    fn witness_quorum(&self, event: QuorumEvent<'_>) {
+        self.tell(match event {
+            QuorumEvent::Leader(change) => Event::QuorumLeader(change),
+            QuorumEvent::Activated => Event::ControllerActivated,
+            QuorumEvent::Committed(entry) => Event::EntryCommitted(entry.clone()),
+            QuorumEvent::SnapshotRestored(position) => Event::SnapshotRestored(position),
+            QuorumEvent::Applied(index) => Event::Applied(index, self.image()),
+            QuorumEvent::Rejected(MessageError::LostEntries { .. }) if self.disks.metadata.is_replacement => {
+                return;
+            }
+            QuorumEvent::Rejected(error) => {
+                Event::Broken(None, format!("rejected a quorum message: {error}"))
+            }
+            QuorumEvent::Failed(error) => Event::Broken(None, error.to_string()),
+        });
+    }
+}

@@ -1,0 +1,143 @@
+//! The shard as the host of the broker's coordinators: what is the same for all kinds, and those of groups.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::hosted::{Coordinators, Partition, PartitionState};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport};
+use broker_engine::data::append_queue::AppendQueue;
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::rejections::Rejections;
+use broker_runtime::placement::ShardId;
+use coord::coordinator::Coordinator;
+use coord::group::{GroupConfig, GroupCoordinator, GroupRecord, Now, Output};
+use coord::metadata::MetadataImage;
+use coord::planted::Planted;
+use coord::types::{BrokerId, LeaderEpoch};
+use storage::TopicIdPartition;
+
+use super::event::Event;
+use super::host::Shard;
+use crate::settings;
+
+/// A task that lets others run goes on after so long. µs.
+const TURN_US: u64 = 20;
+
+/// What groups are like here.
+pub(super) fn group_config(planted: Planted) -> GroupConfig {
+    let mut config = GroupConfig {
+        group_consumer_session_timeout_ms: settings::GROUP_SESSION_MS,
+        group_min_session_timeout_ms: settings::GROUP_SESSION_MS,
+        group_initial_rebalance_delay_ms: settings::INITIAL_REBALANCE_DELAY_MS,
+        planted,
+        ..GroupConfig::default()
+    };
+    config.set_default("consumer.assignment.interval.ms", settings::ASSIGNMENT_INTERVAL_MS);
+    config.set_default("streams.assignment.interval.ms", settings::ASSIGNMENT_INTERVAL_MS);
+    config.set_default("streams.initial.rebalance.delay.ms", settings::INITIAL_REBALANCE_DELAY_MS);
+    config.set_default("streams.session.timeout.ms", settings::GROUP_SESSION_MS);
+    config.set_default("streams.num.standby.replicas", 1);
+    config.set_default("share.record.lock.duration.ms", crate::queues::LOCK_MS as i32);
+    config.set_default("share.delivery.count.limit", 3);
+    config.set_default("share.partition.max.record.locks", 30);
+    config.set_default("share.session.timeout.ms", settings::GROUP_SESSION_MS);
+    config
+}
+
+impl Shard {
+    /// Partitions have been loaded, or not.
+    pub(super) fn tell_loaded<C: Coordinator>(
+        &self,
+        partitions: &[Rc<Partition<Shard, C>>],
+        what: &'static str,
+    ) where
+        Shard: CoordinatorHost<C>,
+    {
+        let coordinators = CoordinatorHost::<C>::coordinators(self);
+        for partition in partitions.iter().filter(|partition| coordinators.has(partition)) {
+            self.tell(match &*partition.state.borrow() {
+                PartitionState::Active(_) => Event::Count(what),
+                PartitionState::Loading | PartitionState::Failed => {
+                    Event::NotLoaded(partition.log.log().id())
+                }
+            });
+        }
+    }
+
+    /// Lets other tasks run.
+    pub(super) async fn take_turns(&self) {
+        self.timers.sleep(TURN_US).await;
+    }
+
+    /// The leader epoch of the partition's coordinator, if there is one.
+    pub fn coordinator_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
+        let partition = self.groups.coordinators.partition(id.partition.0);
+        partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
+    }
+}
+
+impl AppendHost for Shard {
+    fn append_queue(&self) -> &AppendQueue<Shard> {
+        &self.append_queue
+    }
+
+    fn append_rejections(&self) -> &Rejections {
+        &self.append_rejections
+    }
+
+    fn image(&self) -> Rc<MetadataImage> {
+        self.metadata.image.current()
+    }
+
+    fn broker_id(&self) -> BrokerId {
+        self.me
+    }
+
+    fn shard_id(&self) -> ShardId {
+        ShardId(0)
+    }
+
+    fn count(&self) -> usize {
+        1
+    }
+
+    fn is_closing(&self) -> bool {
+        false
+    }
+
+    fn count_received(&self, _: &TopicIdPartition, _: u64, _: u64) {}
+}
+
+impl CoordinatorHost<GroupCoordinator> for Shard {
+    fn coordinators(&self) -> &Coordinators<Shard, GroupCoordinator> {
+        &self.groups.coordinators
+    }
+
+    fn new_coordinator(&self) -> GroupCoordinator {
+        self.groups.new_coordinator(self.random.borrow_mut().bits())
+    }
+
+    fn inform(&self, coordinator: &mut GroupCoordinator, now: Now) -> Output {
+        self.groups.knowledge.tell(&self.metadata.image.current(), coordinator, now)
+    }
+
+    fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
+        let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
+        debug_assert!(output.is_empty(), "a group coordinator only takes note of the metadata");
+    }
+
+    fn count_appended(&self, records: &[GroupRecord<'static>]) {
+        self.groups.metrics.count_records(records);
+    }
+
+    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], _: &LoadReport) {
+        self.tell_loaded(partitions, "coordinators loaded");
+    }
+
+    fn now(&self) -> Now {
+        self.now.get()
+    }
+
+    async fn yield_now(&self) {
+        self.take_turns().await;
+    }
+}

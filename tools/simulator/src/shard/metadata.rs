@@ -1,0 +1,95 @@
+//! The shard as it follows the metadata: its logs, replicas and coordinators come and go by the broker's own code.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use broker_engine::coordinators::groups::Groups;
+use broker_engine::coordinators::kinds::{self, Change};
+use broker_engine::metadata::MetadataHost;
+use broker_engine::metadata::shard_image::ShardImage;
+use broker_engine::znodes::home;
+use coord::config::{ReplicationConfig, TopicDefaults, replication_config};
+use coord::group::GroupCoordinator;
+use coord::replica::ReplicaConfig;
+use coord::transaction::TransactionCoordinator;
+use coord::znode::ZnodeCoordinator;
+use storage::store::CommitEvent;
+use storage::{LogConfig, PartitionLog, TopicIdPartition};
+
+use super::cleaning::compacted;
+use super::content::Content;
+use super::event::Event;
+use super::host::Shard;
+use crate::message::{CLEANUP_POLICY, COMPACT};
+use crate::settings;
+
+impl MetadataHost for Shard {
+    fn shard_image(&self) -> &ShardImage {
+        &self.metadata.image
+    }
+
+    fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
+        let mut config = match topic_configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT) {
+            true => compacted(&self.log_config),
+            false => self.log_config.clone(),
+        };
+        if let Some(ms) = topic_configs.get("delete.retention.ms") {
+            config.delete_retention_ms = ms.parse().expect("a number");
+        }
+        if topic_configs.contains_key("remote.storage.enable") {
+            super::remote::tiered(config)
+        } else {
+            config
+        }
+    }
+
+    fn replication_config(&self, topic_configs: &BTreeMap<String, String>) -> ReplicationConfig {
+        replication_config(topic_configs, &TopicDefaults::default())
+    }
+
+    fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig {
+        ReplicaConfig {
+            me: self.me,
+            broker_epoch,
+            replica_lag_time_max_ms: settings::REPLICA_LAG_MAX_MS,
+            slow_replica_time_max_ms: settings::SLOW_REPLICA_MS,
+            rejoin_after_ms: settings::REJOIN_AFTER_MS,
+            alter_partition_retry_ms: settings::ALTER_RETRY_MS,
+            planted: self.planted,
+        }
+    }
+
+    fn groups(&self) -> &Groups<Shard> {
+        &self.groups
+    }
+
+    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
+        kinds::tell::<_, GroupCoordinator>(self, change);
+        kinds::tell::<_, TransactionCoordinator>(self, change);
+        kinds::tell::<_, ZnodeCoordinator>(self, change);
+        kinds::tell::<_, coord::remote::Catalog>(self, change);
+        home::leadership_changed(self);
+    }
+
+    /// All settings are the same for the whole run.
+    fn configs_changed(self: &Rc<Self>) {}
+
+    fn note_commit(&self, event: CommitEvent<'_>) {
+        if let CommitEvent::Durable(logs) = event {
+            logs.iter().for_each(|(id, end)| self.tell(Event::Durable(*id, *end)));
+        }
+    }
+
+    fn witness_created(&self, log: &PartitionLog<Self::Disk>) {
+        let offsets = log.offsets();
+        let start = log.local_start_offset();
+        self.tell(match offsets.log_end_offset == start {
+            true => Event::Created(log.id(), Content::new(start, start, Vec::new())),
+            false => Event::Broken(Some(log.id()), format!("a new log is not empty: {offsets:?}")),
+        });
+    }
+
+    fn witness_deleted(&self, id: &TopicIdPartition) {
+        self.tell(Event::Deleted(*id));
+    }
+}

@@ -1,0 +1,385 @@
+//! How a shard follows the metadata where order matters: the broker's own code on a simulated disk, whose operations take their time.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use broker_engine::controller::ControllerHost;
+use broker_engine::coordinators::hosted::PartitionState;
+use broker_engine::coordinators::marker;
+use broker_engine::data::host::AppendHost;
+use broker_engine::metadata::MetadataHost;
+use broker_engine::metadata::backlog::Batch;
+use broker_engine::replication::Host;
+use coord::coordinator::Now;
+use coord::group::GroupCoordinator;
+use coord::metadata::{BrokerRegistration, MetadataImage, MetadataRecord, PartitionImage};
+use coord::types::BrokerId;
+use futures::StreamExt;
+use futures::channel::mpsc;
+use protocol::records::{
+    BatchBuilder, BatchOptions, EndTxnMarker, Origin, ValidationLimits, end_txn_marker, validate,
+};
+use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::{AppendContext, LeaderEpoch, Offset, PartitionId, TopicIdPartition};
+use uuid::Uuid;
+
+use super::life;
+use super::{Conditions, Event, Logs};
+use crate::faults::Profile;
+use crate::message::OFFSETS_TOPIC;
+use crate::random::Random;
+use crate::settings::Settings;
+
+const ME: BrokerId = BrokerId(0);
+const OTHER: BrokerId = BrokerId(1);
+
+/// A broker that follows what a test commits.
+struct Broker {
+    logs: Logs,
+    now_us: u64,
+    /// What the controller has, always up to date.
+    committed: MetadataImage,
+    /// What the shard applies next, in place of a quorum.
+    batches: mpsc::UnboundedSender<Batch>,
+    index: u64,
+    applied: u64,
+    /// Logs that were made and deleted, in order.
+    history: Vec<(TopicIdPartition, bool)>,
+}
+
+impl Broker {
+    /// It is registered, and its store is open, without logs.
+    fn new() -> Self {
+        let mut random = Random::new(1);
+        let mut profile = Profile::draw(&mut random);
+        profile.sync_us = 1_000;
+        let mut logs = Logs::new(ME, &profile, &Settings::default(), &mut random);
+        logs.begin_life(7, Conditions::default());
+        let mut committed = MetadataImage::new();
+        let registration = MetadataRecord::RegisterBroker(BrokerRegistration {
+            id: ME,
+            incarnation_id: Uuid::from_u128(1),
+            broker_epoch: 0,
+            fenced: false,
+            rack: None,
+            endpoints: Vec::new(),
+            shards: 1,
+            log_dirs: Default::default(),
+        });
+        committed.replay(&registration).unwrap();
+        let (shard, config) = (Rc::clone(logs.shard()), logs.config.clone());
+        shard.shard_image().replace(Rc::new(committed.clone()));
+        let (batches, queued) = mpsc::unbounded();
+        logs.shard().spawn(Box::pin(async move {
+            shard.remove_deleted(shard.disks.logs.clone()).await.unwrap();
+            life::open(&shard, config).await.unwrap();
+            let mut queued = queued.enumerate();
+            while let Some((before, batch)) = queued.next().await {
+                match batch {
+                    Batch::Records(records) => shard.take_records(records.into()).await.unwrap(),
+                    Batch::Image(image) => shard.take_image(*image).await.unwrap(),
+                }
+                shard.tell(Event::Applied(before as u64 + 1, shard.image()));
+            }
+        }));
+        let mut broker =
+            Broker { logs, now_us: 0, committed, batches, index: 0, applied: 0, history: Vec::new() };
+        broker.commit([MetadataRecord::NoOp]);
+        broker.settle();
+        broker
+    }
+
+    /// Commits one entry. The shard gets to it when it is run.
+    fn commit(&mut self, records: impl Into<Vec<MetadataRecord>>) {
+        let records = records.into();
+        self.index += 1;
+        self.committed.replay_all(&records).unwrap();
+        self.batches.unbounded_send(Batch::Records(records)).unwrap();
+    }
+
+    /// The same, but the shard gets a snapshot in the place of the entry.
+    fn commit_as_snapshot(&mut self, records: &[MetadataRecord]) {
+        self.index += 1;
+        self.committed.replay_all(records).unwrap();
+        let image = Box::new(self.committed.clone());
+        self.batches.unbounded_send(Batch::Image(image)).unwrap();
+    }
+
+    /// Lets the shard do what it can without the disk, or what the disk has done meanwhile.
+    fn run(&mut self) {
+        let monotonic = MonotonicMs(self.now_us as i64 / 1_000);
+        let (wall, proven) = (WallClockMs(monotonic.0), ProvenWallClockMs(monotonic.0));
+        self.logs.set_now(Now { monotonic, wall, proven });
+        self.logs.run();
+        while let Some(event) = self.logs.next_event() {
+            match event {
+                Event::Created(id, _) => self.history.push((id, true)),
+                Event::Deleted(id) => self.history.push((id, false)),
+                Event::Applied(index, _) => self.applied = index,
+                Event::Failed(why) | Event::Broken(_, why) => panic!("{why}"),
+                _ => {}
+            }
+        }
+    }
+
+    /// Lets time pass until the next thing happens.
+    fn step(&mut self) {
+        self.now_us = self.logs.next_due_us().expect("something waits for the disk");
+        self.logs.update(Conditions { now_us: self.now_us, ..Conditions::default() });
+        self.run();
+    }
+
+    /// Lets time pass until the shard has done everything that follows from what is committed, and coordinators are loaded.
+    fn settle(&mut self) {
+        self.run();
+        while self.applied < self.index || self.is_loading() {
+            assert!(self.now_us < 60_000_000, "only up to entry {} of {}", self.applied, self.index);
+            self.step();
+        }
+        assert_eq!(*self.logs.shard().image(), self.committed);
+        assert_eq!(self.stored(), self.logs.ids(), "what the store has is what it has told of");
+    }
+
+    fn stored(&self) -> Vec<TopicIdPartition> {
+        self.logs.shard().store().partitions()
+    }
+
+    fn is_loading(&self) -> bool {
+        let coordinators = self.logs.shard().groups().coordinators.partitions();
+        coordinators.iter().any(|partition| matches!(*partition.state.borrow(), PartitionState::Loading))
+    }
+
+    /// Appends a record to a log, and brings it to its segment: the partition's directory is not empty then.
+    fn fill(&mut self, id: TopicIdPartition) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(0, None, Some(b"value"), &[]);
+        let batch = builder.build().unwrap();
+        let validated = validate(&batch, &ValidationLimits::default(), 0).unwrap();
+        let context = AppendContext {
+            leader_epoch: LeaderEpoch(0),
+            now_ms: WallClockMs(0),
+            origin: Origin::Client,
+            transaction_version: 0,
+        };
+        let shard = Rc::clone(self.logs.shard());
+        shard.store().partition(&id).unwrap().append(&batch, &validated, context).unwrap();
+        let is_flushed = Rc::new(Cell::new(false));
+        let flushed = Rc::clone(&is_flushed);
+        let flushing = Rc::clone(&shard);
+        shard.spawn(Box::pin(async move {
+            flushing.store().all_durable().await.unwrap();
+            flushing.store().flush().await.unwrap();
+            flushed.set(true);
+        }));
+        self.run();
+        while !is_flushed.get() {
+            self.step();
+        }
+    }
+
+    /// The partitions whose groups it coordinates.
+    fn coordinated(&self) -> BTreeSet<i32> {
+        self.logs.shard().groups().coordinators.partitions().iter().map(|partition| partition.index).collect()
+    }
+}
+
+fn held_by(replicas: &[BrokerId]) -> PartitionImage {
+    PartitionImage::new(replicas[0], replicas.into(), replicas.into())
+}
+
+/// A topic with one partition, which this broker alone has.
+fn topic(id: u128, name: &str) -> MetadataRecord {
+    large_topic(id, name, 1)
+}
+
+/// A topic with so many of them.
+fn large_topic(id: u128, name: &str, partitions: i32) -> MetadataRecord {
+    MetadataRecord::Topic {
+        topic_id: Uuid::from_u128(id),
+        name: name.into(),
+        configs: Vec::new(),
+        partitions: (0..partitions).map(|_| held_by(&[ME]).into()).collect(),
+    }
+}
+
+fn remove(id: u128) -> MetadataRecord {
+    MetadataRecord::RemoveTopic { topic_id: Uuid::from_u128(id) }
+}
+
+/// The topic's first partition has other replicas.
+fn moved(id: u128, replicas: &[BrokerId], epoch: i32) -> MetadataRecord {
+    let state =
+        PartitionImage { partition_epoch: epoch, leader_epoch: LeaderEpoch(epoch), ..held_by(replicas) };
+    MetadataRecord::PartitionChange {
+        topic_id: Uuid::from_u128(id),
+        partition: PartitionId(0),
+        state: state.into(),
+    }
+}
+
+fn partition(id: u128) -> TopicIdPartition {
+    TopicIdPartition::new(Uuid::from_u128(id), PartitionId(0))
+}
+
+#[test]
+fn a_partition_that_is_deleted_while_its_log_is_made_leaves_nothing() {
+    const PARTITIONS: usize = 40;
+    for (change, left) in [(remove(1), 0), (moved(1, &[OTHER], 1), PARTITIONS - 1)] {
+        let mut broker = Broker::new();
+        broker.commit([large_topic(1, "t", PARTITIONS as i32)]);
+        broker.run();
+        assert!(broker.history.len() < PARTITIONS, "the disk has yet to make some of the logs");
+        assert!(broker.logs.shard().image().topic("t").is_none(), "who finds a partition finds its log");
+        broker.commit([change]);
+        broker.settle();
+        let deleted = broker.history.iter().filter(|(_, is_made)| !is_made).count();
+        assert_eq!((broker.history.len() - deleted, deleted), (PARTITIONS, PARTITIONS - left));
+        assert_eq!(broker.stored().len(), left);
+        assert!(!broker.stored().contains(&partition(1)));
+    }
+}
+
+#[test]
+fn a_topic_that_is_created_again_under_its_name_begins_with_an_empty_log() {
+    let again = || [remove(1), topic(2, "t")];
+    let ways: [fn(&mut Broker, [MetadataRecord; 2]); 3] = [
+        |broker, records| broker.commit(records),
+        |broker, records| records.into_iter().for_each(|record| broker.commit([record])),
+        |broker, records| broker.commit_as_snapshot(&records),
+    ];
+    for commit in ways {
+        let mut broker = Broker::new();
+        broker.commit([topic(1, "t")]);
+        broker.settle();
+        broker.fill(partition(1));
+        commit(&mut broker, again());
+        broker.settle();
+        let expected = [(partition(1), true), (partition(1), false), (partition(2), true)];
+        assert_eq!(broker.history, expected);
+        assert_eq!(broker.stored(), [partition(2)]);
+        assert_eq!(broker.logs.log(partition(2)).unwrap().offsets().log_end_offset, Offset::ZERO);
+    }
+}
+
+#[test]
+fn a_topic_that_a_snapshot_merely_lacks_is_set_aside() {
+    let mut broker = Broker::new();
+    let before = broker.committed.clone();
+    broker.commit([topic(1, "lost"), topic(2, "name-taken"), topic(3, "deleted")]);
+    broker.settle();
+    (1..=3).for_each(|id| broker.fill(partition(id)));
+    broker.committed = before;
+    broker.commit_as_snapshot(&[topic(3, "deleted"), remove(3), topic(4, "name-taken")]);
+    broker.settle();
+    assert_eq!(broker.stored(), [partition(4)]);
+    let files = broker.logs.shard().disks.logs.files();
+    let segments: BTreeSet<_> =
+        files.iter().filter(|path| path.extension() == Some("log".as_ref())).collect();
+    let kept = ["lost-0", "name-taken-0"]
+        .map(|name| life::data_dir().join("strays/1").join(name).join("00000000000000000000.log"));
+    assert_eq!(segments, kept.iter().collect());
+}
+
+#[test]
+fn a_partition_that_comes_back_begins_with_an_empty_log() {
+    let mut broker = Broker::new();
+    broker.commit([topic(1, "t")]);
+    broker.commit([moved(1, &[OTHER], 1)]);
+    broker.commit([moved(1, &[OTHER, ME], 2)]);
+    broker.settle();
+    assert_eq!(broker.history, [(partition(1), true), (partition(1), false), (partition(1), true)]);
+    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "it follows the other one");
+}
+
+#[test]
+fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica() {
+    let adding = PartitionImage {
+        leader_epoch: LeaderEpoch(2),
+        partition_epoch: 2,
+        in_sync_replicas: [OTHER].into(),
+        adding_replicas: [ME].into(),
+        ..held_by(&[OTHER, ME])
+    };
+    let cases = [
+        (OFFSETS_TOPIC, adding.clone(), true),
+        ("not-compacted", adding.clone(), false),
+        (OFFSETS_TOPIC, PartitionImage { adding_replicas: [].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, ME].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [ME].into(), ..adding.clone() }, false),
+    ];
+    for (name, state, is_suspect) in cases {
+        let mut broker = Broker::new();
+        let configs = match name {
+            OFFSETS_TOPIC => vec![("cleanup.policy".into(), "compact".into())],
+            _ => Vec::new(),
+        };
+        let topic_id = Uuid::from_u128(1);
+        let partitions = vec![held_by(&[ME]).into()];
+        broker.commit([MetadataRecord::Topic { topic_id, name: name.into(), configs, partitions }]);
+        broker.settle();
+        broker.fill(partition(1));
+        let context = format!("{name}: {state:?}");
+        let change =
+            MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state: state.into() };
+        broker.commit_as_snapshot(&[moved(1, &[OTHER], 1), change]);
+        broker.settle();
+        let offsets = broker.logs.log(partition(1)).unwrap().offsets();
+        assert_eq!(offsets.log_end_offset, Offset(1), "{context}");
+        let replica = broker.logs.shard().replicas().get(&partition(1)).unwrap();
+        assert_eq!(replica.may_lack_tombstones(), is_suspect, "{context}");
+    }
+}
+
+#[test]
+fn coordinators_begin_and_end_with_their_partitions() {
+    let mut broker = Broker::new();
+    broker.commit([topic(1, OFFSETS_TOPIC)]);
+    broker.settle();
+    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+
+    // Its coordinator does not append any more when the log goes.
+    broker.commit([remove(1)]);
+    broker.run();
+    assert_eq!(broker.coordinated(), BTreeSet::new());
+    assert!(broker.applied < broker.index, "the log is being deleted");
+
+    broker.commit([topic(2, OFFSETS_TOPIC)]);
+    broker.settle();
+    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+    broker.commit([moved(2, &[OTHER], 1)]);
+    broker.settle();
+    assert_eq!(broker.coordinated(), BTreeSet::new());
+
+    broker.commit_as_snapshot(&[remove(2), topic(3, OFFSETS_TOPIC)]);
+    broker.settle();
+    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+    assert_eq!(broker.stored(), [partition(3)]);
+}
+
+#[test]
+fn after_a_repeated_marker_answers_still_wait_for_the_end_of_the_log() {
+    let mut broker = Broker::new();
+    broker.commit([topic(1, OFFSETS_TOPIC)]);
+    broker.settle();
+    let shard = broker.logs.shard();
+    let offsets = [7, 8, 7].map(|producer_id| {
+        let batch = end_txn_marker(producer_id, 1, EndTxnMarker { committed: true, coordinator_epoch: 0 }, 0);
+        let origin = Origin::Coordinator;
+        let validated =
+            validate(&batch, &ValidationLimits { origin, ..ValidationLimits::default() }, 0).unwrap();
+        let context = AppendContext {
+            leader_epoch: LeaderEpoch(0),
+            now_ms: WallClockMs(0),
+            origin,
+            transaction_version: 2,
+        };
+        marker::append::<_, GroupCoordinator>(shard, 0, &batch, &validated, context)
+            .unwrap()
+            .outcome
+            .last_offset
+    });
+    assert_eq!(offsets, [0, 1, 0].map(Offset), "the third one is known to be the first");
+    let awaited = shard.groups().coordinators.partition(0).unwrap().last_appended().unwrap();
+    assert_eq!(awaited.outcome.last_offset, Offset(1));
+}

@@ -1,0 +1,115 @@
+//! The shard as the host of the broker's transaction coordinators, and of logs that transactions write to.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::hosted::{Coordinators, Partition};
+use broker_engine::coordinators::{CoordinatorHost, LoadReport, Sender};
+use broker_engine::replication::Host;
+use broker_engine::transactions::{TransactionHost, Transactions, markers};
+use broker_runtime::placement::ShardId;
+use broker_transport::cluster::LinkError;
+use bytes::Bytes;
+use coord::coordinator::{Now, OutputOf};
+use coord::planted::Planted;
+use coord::transaction::{
+    Marker, TransactionConfig, TransactionCoordinator, TransactionRecord, TransactionState,
+};
+use coord::types::BrokerId;
+use protocol::ErrorCode;
+
+use super::host::Shard;
+use crate::settings;
+
+/// What transactions are like here: epochs run out soon if the first one is high.
+pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> TransactionConfig {
+    TransactionConfig {
+        transaction_max_timeout_ms: settings::TRANSACTION_MAX_TIMEOUT_MS,
+        expiration_check_interval_ms: settings::EXPIRATION_CHECK_MS,
+        first_epoch,
+        planted,
+        ..TransactionConfig::default()
+    }
+}
+
+impl Shard {
+    /// Another broker asks something about transactions over this connection.
+    pub fn asked(self: &Rc<Self>, from: BrokerId, connection: u64, number: u64, frame: Bytes) {
+        let shard = Rc::clone(self);
+        self.spawn(Box::pin(async move {
+            let answer = broker_engine::schemas::answer(Rc::clone(&shard), frame).await.concat().into();
+            shard.asking.answer(from, connection, number, answer);
+        }));
+    }
+
+    /// A transactional id of this shard's coordinators that is in a transaction, if there is one.
+    pub fn open_transaction(&self) -> Option<TransactionState> {
+        let mut open = None;
+        let is_open =
+            |state: &TransactionState| *state == TransactionState::Ongoing || state.prepared().is_some();
+        self.transactions.coordinators.survey(|coordinator| {
+            open = open.or_else(|| coordinator.states().find(is_open));
+        });
+        open
+    }
+}
+
+impl TransactionHost for Shard {
+    fn transactions(&self) -> &Transactions<Shard> {
+        &self.transactions
+    }
+
+    fn call<F, Fut, R>(self: &Rc<Self>, _: ShardId, f: F) -> impl Future<Output = R> + 'static
+    where
+        F: FnOnce(&Rc<Self>) -> Fut + Send + 'static,
+        Fut: Future<Output = R> + 'static,
+        R: Send + 'static,
+    {
+        // There is one shard. What keeps its order has happened when `f` returns.
+        f(self)
+    }
+
+    async fn next_producer_id(self: &Rc<Self>) -> Result<i64, ErrorCode> {
+        // Later ones are higher, whoever asks: so it can be told which producer is the latest.
+        let last = self.last_producer_id.get();
+        let next = (self.timers.now_us() as i64 * settings::BROKERS_MAX + i64::from(self.me.0))
+            .max(last + settings::BROKERS_MAX);
+        self.last_producer_id.set(next);
+        Ok(next)
+    }
+
+    async fn ask_node(self: &Rc<Self>, node: BrokerId, request: Bytes) -> Result<Bytes, LinkError> {
+        self.asking.ask(node, request).await
+    }
+}
+
+impl CoordinatorHost<TransactionCoordinator> for Shard {
+    fn coordinators(&self) -> &Coordinators<Shard, TransactionCoordinator> {
+        &self.transactions.coordinators
+    }
+
+    fn new_coordinator(&self) -> TransactionCoordinator {
+        self.transactions.new_coordinator()
+    }
+
+    fn inform(&self, _: &mut TransactionCoordinator, _: Now) -> OutputOf<TransactionCoordinator> {
+        OutputOf::<TransactionCoordinator>::default()
+    }
+
+    fn count_appended(&self, _: &[TransactionRecord]) {}
+
+    fn deliver(self: &Rc<Self>, sender: Sender, messages: Vec<Marker>) {
+        markers::send(self, sender, messages);
+    }
+
+    fn note_loaded(&self, partitions: &[Rc<Partition<Shard, TransactionCoordinator>>], _: &LoadReport) {
+        self.tell_loaded(partitions, "transaction coordinators loaded");
+    }
+
+    fn now(&self) -> Now {
+        self.now.get()
+    }
+
+    async fn yield_now(&self) {
+        self.take_turns().await;
+    }
+}

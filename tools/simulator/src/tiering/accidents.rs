@@ -1,0 +1,295 @@
+//! Accidents with tiered storage. None destroys the last copy of a record, so none may be lost.
+//!
+//! Under load, a chunk is lost or changed while its replicas still have the records, and a snapshot of the cluster is started beside
+//! it. At rest, a catalog is rolled back, all log disks are lost together, and objects are destroyed. Those break what the oracle assumes
+//! about replicas, so from then on only the restore points and the health check are judged.
+
+use std::rc::Rc;
+
+use broker_engine::controller::commands::submit_view;
+use broker_engine::coordinators::ask;
+use broker_engine::remote::{RemoteHost, problem};
+use broker_engine::replication::Host;
+use coord::coordinator::Output;
+use coord::metadata::decide::{
+    ClusterView, ElectionType, TopicSelector, delete_topics, elect_replica_leader,
+};
+use coord::remote::{Catalog, CatalogRecord};
+use storage::TopicIdPartition;
+use storage::remote::Extent;
+
+use crate::Settings;
+use crate::shard::Shard;
+use crate::world::World;
+
+/// How long the copy of a cluster runs. µs.
+const COPY_RUNS_US: u64 = 8_000_000;
+/// The health check notices a damaged object within this time: a pass of the slowest scrub. µs.
+const DETECTION_US: u64 = 40_000_000;
+
+/// A copy of all disks of a cluster.
+pub struct Snapshot {
+    world: World,
+    lease_epoch: u64,
+    /// When it was started. µs.
+    started_us: Option<u64>,
+}
+
+impl Snapshot {
+    pub(super) fn has_started(&self) -> bool {
+        self.started_us.is_some()
+    }
+}
+
+impl World {
+    /// One of the accidents that leave the oracle's assumptions intact.
+    pub(crate) fn accident_under_load(&mut self) {
+        match self.random.below(4) {
+            0 => self.snapshot_or_start(),
+            _ => self.damage_local_chunk(),
+        }
+    }
+
+    /// Takes a snapshot, or starts it once the cluster has renewed its lease. Before that, either of the two may become the owner.
+    fn snapshot_or_start(&mut self) {
+        let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.truth.backup().cloned()) else {
+            return;
+        };
+        let (now_us, may_copy) =
+            (self.now_us, self.predecessor.is_none() && self.is_intact() && self.has_applied_all_metadata());
+        match &mut self.snapshot {
+            None if may_copy => {
+                let mut world = World::starting_at(
+                    now_us,
+                    self.random.bits(),
+                    Settings { traces: false, ..self.settings },
+                    None,
+                );
+                world.is_ending = true;
+                for node in 0..self.nodes.len() {
+                    self.fault(crate::faults::Fault::CrashBriefly(node));
+                    world.crash(node);
+                    world.nodes[node].shard = self.nodes[node].shard.twin();
+                }
+                self.snapshot =
+                    Some(Box::new(Snapshot { world, lease_epoch: backup.lease_epoch, started_us: None }));
+            }
+            Some(snapshot)
+                if snapshot.started_us.is_none()
+                    && bucket.borrow().highest_lease() > snapshot.lease_epoch =>
+            {
+                snapshot.started_us = Some(now_us);
+                snapshot.world.restart_without_clients(now_us);
+                self.trace.note(|| "a snapshot of the cluster is started".to_owned());
+                self.oracle.count("snapshots started", 1);
+            }
+            _ => {}
+        }
+    }
+
+    /// Otherwise a snapshot might already have the next renewal.
+    fn has_applied_all_metadata(&self) -> bool {
+        let status = self.active_controller().and_then(|node| self.quorum_status(node));
+        status.is_some_and(|status| status.last <= self.oracle.truth_index())
+    }
+
+    /// After every event. The copy's user deletes a topic, and its oracle is ignored.
+    pub(crate) fn follow_snapshot(&mut self) {
+        let Some(Snapshot { world, started_us: Some(started_us), .. }) = self.snapshot.as_deref_mut() else {
+            return;
+        };
+        while world.now_us < self.now_us.min(*started_us + COPY_RUNS_US) {
+            world.step();
+            if world.events_done.is_multiple_of(500) {
+                world.on_controller(|shard| async move {
+                    let delete = |view: ClusterView<'_>| {
+                        Ok(delete_topics(view.image, &[TopicSelector::Name("t0".to_owned())]))
+                    };
+                    drop(submit_view(&shard, delete).await);
+                });
+            }
+        }
+    }
+
+    fn on_controller<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Rc<Shard>) -> F) {
+        if let Some(node) = self.active_controller() {
+            let shard = self.nodes[node].shard.shard();
+            shard.spawn(Box::pin(task(Rc::clone(shard))));
+        }
+    }
+
+    /// The chunks that the leaders list themselves.
+    fn recent_chunks(&self) -> Vec<(TopicIdPartition, Extent)> {
+        let manifests =
+            self.partitions().filter(|(_, state)| state.leader.is_some()).filter_map(|(id, state)| {
+                Some((id, self.nodes[state.leader.0 as usize].shard.log(id)?.manifest()?))
+            });
+        let chunks = manifests.flat_map(|(id, manifest)| {
+            let retained = manifest
+                .extents
+                .iter()
+                .filter(|extent| !extent.is_page && extent.start >= manifest.log_start);
+            retained.map(|extent| (id, *extent)).collect::<Vec<_>>()
+        });
+        chunks.collect()
+    }
+
+    /// Destroys a chunk whose records all replicas have. A new replica would not copy them, and a clone or a restored
+    /// cluster has only the chunk.
+    fn damage_local_chunk(&mut self) {
+        let has_fixed_replicas = self.profile.admin_pace_us.is_none() && !self.profile.rebalances;
+        let has_clones = self.oracle.truth.topics().any(|topic| topic.name.starts_with(super::CLONES));
+        if !has_fixed_replicas
+            || has_clones
+            || self.has_successor
+            || !self.is_intact()
+            || self.awaits_restore()
+        {
+            return;
+        }
+        let mut chunks = self.recent_chunks();
+        chunks.retain(|(id, chunk)| {
+            let state =
+                self.oracle.truth.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
+            state.into_iter().flat_map(|state| &state.replicas).all(|replica| {
+                self.nodes[replica.0 as usize].shard.log(*id).is_some_and(|log| {
+                    let is_held = log.local_start_offset() <= chunk.start
+                        && chunk.end <= log.offsets().durable_end_offset;
+                    is_held && log.due_eviction().is_none()
+                })
+            })
+        });
+        if let Some((id, chunk)) = self.random.pick(&chunks).copied() {
+            self.damage_object(&chunk.object.name(id));
+        }
+    }
+
+    fn damage_object(&mut self, name: &str) {
+        let bucket = self.bucket.clone().expect("the run has tiered topics");
+        let done = bucket.borrow_mut().damage(name, &mut self.random);
+        self.trace.note(|| format!("{name} is {done}"));
+        self.oracle.count("damaged objects", 1);
+    }
+
+    /// Why the health check reports tiered storage.
+    pub(crate) fn tiering_problem(&self) -> Option<String> {
+        self.nodes
+            .iter()
+            .filter(|node| node.process.is_some())
+            .find_map(|node| problem(&**node.shard.shard()))
+    }
+
+    /// Ends a run that has come to rest.
+    pub(crate) fn accidents_at_rest(&mut self) {
+        self.oracle.judges_only_bucket = true;
+        for _ in 0..2 {
+            let point = self.bucket.as_ref().map_or(0, |bucket| bucket.borrow().newest_number());
+            match self.random.below(4) {
+                0 => self.roll_back_catalogs(),
+                1 => self.lose_log_disks(),
+                2 => self.damage_pack(),
+                _ => self.lose_chunk_for_a_while(),
+            }
+            let amiss = |world: &World| {
+                world.elect_uncleanly();
+                let has_point =
+                    world.bucket.as_ref().is_some_and(|bucket| bucket.borrow().newest_number() > point + 2);
+                let text = world
+                    .tiering_problem()
+                    .or_else(|| (!has_point).then(|| "there is no new restore point".to_owned()));
+                world.unhealthy().or_else(|| Some((None, text.or_else(|| world.incomplete_point())?)))
+            };
+            self.run_until(self.now_us + 1_000_000, 200_000, "after an accident", amiss);
+            if self.oracle.violation.is_some() {
+                return;
+            }
+        }
+    }
+
+    fn restart_all(&mut self, tamper: impl Fn(&mut World, usize)) {
+        (0..self.nodes.len()).for_each(|node| self.crash(node));
+        (0..self.nodes.len()).for_each(|node| tamper(self, node));
+        (0..self.nodes.len()).for_each(|node| self.start(node));
+    }
+
+    /// The catalogs go back to manifests that end earlier, or lose them, as if outdated replicas had been elected.
+    fn roll_back_catalogs(&mut self) {
+        self.trace.note(|| "the catalogs are rolled back".to_owned());
+        self.oracle.count("catalogs rolled back", 1);
+        for node in 0..self.nodes.len() {
+            let shard = Rc::clone(self.nodes[node].shard.shard());
+            for home in shard.remote().catalogs.partitions() {
+                let current = home.look(|catalog| catalog.manifests().clone()).unwrap_or_default();
+                let records = current.into_iter().map(|(id, manifest)| {
+                    let earlier = self.oracle.manifests.ending_before(&manifest);
+                    CatalogRecord::Manifest(
+                        id,
+                        self.random.pick(&earlier).cloned().filter(|_| !self.random.one_in(4)),
+                    )
+                });
+                let records = records.collect();
+                let rolled_back = ask::submit(&shard, home.index, None, move |_: &mut Catalog, _, token| {
+                    Output { records, ..Output::reply(token, Ok(None)) }
+                });
+                shard.spawn(Box::pin(async { drop(rolled_back.await) }));
+            }
+        }
+        self.run_until(self.now_us + 200_000, 1, "", |_| None);
+        self.restart_all(|_, _| ());
+    }
+
+    /// Every replica of every partition is lost, also of the catalog. Only the metadata and the bucket are left.
+    fn lose_log_disks(&mut self) {
+        self.trace.note(|| "all log disks are lost".to_owned());
+        self.oracle.count("losses of all log disks", 1);
+        self.restart_all(|world, node| world.nodes[node].shard.wipe(world.random.bits(), false));
+    }
+
+    /// What the health check advises for partitions without a leader, once all brokers are back.
+    fn elect_uncleanly(&self) {
+        if (0..self.nodes.len()).all(|node| self.is_unfenced(node)) {
+            for (id, _) in self.partitions().filter(|(_, state)| !state.leader.is_some()) {
+                self.on_controller(|shard| async move {
+                    drop(
+                        submit_view(&shard, move |view| {
+                            elect_replica_leader(view, id, ElectionType::Unclean)
+                        })
+                        .await,
+                    );
+                });
+            }
+        }
+    }
+
+    fn damage_pack(&mut self) {
+        let packs = self.bucket.as_ref().map(|bucket| bucket.borrow().newest_packs()).unwrap_or_default();
+        if let Some(name) = self.random.pick(&packs).cloned() {
+            self.bucket.iter().for_each(|bucket| bucket.borrow_mut().lose(&name));
+            self.oracle.count("lost packs", 1);
+        }
+    }
+
+    /// The health check must fail until an operator puts the only copy of some records back.
+    fn lose_chunk_for_a_while(&mut self) {
+        let mut chunks = self.recent_chunks();
+        chunks.retain(|(id, _)| {
+            self.oracle
+                .truth
+                .topic_by_id(id.topic_id)
+                .is_some_and(|topic| !topic.configs.contains_key(crate::message::CLEANUP_POLICY))
+        });
+        let Some((id, chunk)) = self.random.pick(&chunks).copied() else { return };
+        self.damage_object(&chunk.object.name(id));
+        let deadline_us = self.now_us + DETECTION_US;
+        let is_over = |world: &World| {
+            world.tiering_problem().is_some()
+                || world.incomplete_point().is_none()
+                || world.now_us > deadline_us
+        };
+        self.run_until(self.now_us, 100_000, "", |world| (!is_over(world)).then(|| (None, String::new())));
+        if let Some(cause) = self.incomplete_point().filter(|_| self.tiering_problem().is_none()) {
+            self.oracle.fail_bucket(format!("the health check passes although {cause}"));
+        }
+        self.bucket.iter().for_each(|bucket| bucket.borrow_mut().put_back());
+    }
+}

@@ -1,0 +1,298 @@
+//! An object store that delays, refuses, flips bits, and completes a write long after it has reported a failure.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use storage::remote::{Bucket, Checksummed, Pending, PointId, Points, RemoteError, Upload};
+
+use super::points::Checked;
+use crate::random::Random;
+use crate::shard::Timers;
+
+/// Outlives its clusters.
+pub type SimBucket = Rc<RefCell<Objects>>;
+
+/// What the bucket holds, and what the checks know about that.
+#[derive(Default)]
+pub struct Objects {
+    pub(super) stored: BTreeMap<String, Bytes>,
+    /// Writes that take effect at some time, in µs.
+    late: Vec<(u64, String, Bytes)>,
+    /// No request fails any more.
+    pub is_reliable: bool,
+    /// All do until then, in µs.
+    pub outage_until_us: u64,
+    /// The names of points that have yet to be checked.
+    pub(super) unchecked: Vec<String>,
+    pub(super) checked: BTreeMap<PointId, Checked>,
+    /// The point that is being restored.
+    pub(super) claimed: Option<PointId>,
+    pub(super) problem: Option<String>,
+    pub(super) deleted_chunks: u64,
+    /// The contents of the objects that a fault has lost or changed. Only the checks see them.
+    pub(super) originals: BTreeMap<String, Bytes>,
+}
+
+impl Objects {
+    pub(super) fn list(&self, directory: &str) -> impl Iterator<Item = &String> {
+        self.stored.range(format!("{directory}/")..format!("{directory}0")).map(|(name, _)| name)
+    }
+
+    pub(super) fn points(&self) -> Points {
+        Points::new(self.list("points").filter_map(|name| PointId::parse(file_of(name))))
+    }
+
+    fn put(&mut self, name: String, bytes: Bytes) {
+        self.unchecked.extend(name.starts_with("points/").then(|| name.clone()));
+        let was_damaged = self.originals.remove(&name).is_some();
+        if self.stored.insert(name.clone(), bytes.clone()).is_some_and(|old| old != bytes && !was_damaged) {
+            self.problem = Some(format!("{name} is overwritten"));
+        }
+    }
+
+    /// Loses an object, truncates it, or flips a bit. Returns which.
+    pub(super) fn damage(&mut self, name: &str, random: &mut Random) -> &'static str {
+        let Some(mut bytes) = self.stored.get(name).map(|bytes| bytes.to_vec()) else {
+            return "gone already";
+        };
+        self.lose(name);
+        let at = random.below(bytes.len().max(1) as u64) as usize;
+        let done = match random.below(3) {
+            0 => return "lost",
+            1 => {
+                bytes.truncate(at);
+                "truncated"
+            }
+            _ => {
+                bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1);
+                "changed"
+            }
+        };
+        self.stored.insert(name.to_owned(), bytes.into());
+        done
+    }
+
+    pub(super) fn lose(&mut self, name: &str) {
+        if let Some(bytes) = self.stored.remove(name) {
+            self.originals.entry(name.to_owned()).or_insert(bytes);
+        }
+    }
+
+    /// Undoes all damage.
+    pub(super) fn put_back(&mut self) {
+        self.stored.append(&mut self.originals);
+    }
+
+    /// Whether a fault has destroyed something that the newest point needs.
+    pub fn has_damage(&self) -> bool {
+        self.newest_damaged().is_some()
+    }
+
+    pub(super) fn newest_damaged(&self) -> Option<&String> {
+        let is_needed = |name: &&String| {
+            self.checked.last_key_value().is_some_and(|(_, newest)| newest.objects.contains(*name))
+        };
+        self.originals.keys().find(is_needed)
+    }
+
+    pub(super) fn newest_number(&self) -> u64 {
+        self.checked.last_key_value().map_or(0, |(id, _)| id.number)
+    }
+
+    pub(super) fn newest_packs(&self) -> Vec<String> {
+        let objects = self.checked.last_key_value().into_iter().flat_map(|(_, newest)| &newest.objects);
+        objects.filter(|name| name.starts_with("packs/")).cloned().collect()
+    }
+
+    pub(super) fn highest_lease(&self) -> u64 {
+        self.list("leases")
+            .filter_map(|name| u64::from_str_radix(name.rsplit('-').next()?, 16).ok())
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn delete(&mut self, names: &[String]) {
+        let kept = self.points().kept;
+        // The points of a predecessor expire when they are deleted.
+        let expires = |id: &PointId| {
+            kept.last().is_some_and(|last| id.owner < last.owner)
+                && names.iter().any(|name| file_of(name) == id.file())
+        };
+        let needed: BTreeSet<_> =
+            kept.iter().copied().filter(|id| !expires(id)).chain(self.claimed).collect();
+        for name in names.iter().filter(|name| self.stored.remove(*name).is_some()) {
+            self.deleted_chunks += u64::from(name.starts_with("chunks/"));
+            if let Some((id, _)) = self
+                .checked
+                .iter()
+                .find(|(id, checked)| needed.contains(id) && checked.objects.contains(name))
+            {
+                self.problem = Some(format!("{name} is deleted, but {id:?} needs it"));
+            }
+        }
+    }
+
+    pub(super) fn complete_late_writes(&mut self, now_us: u64) {
+        for (_, name, bytes) in self.late.extract_if(.., |(due_us, ..)| *due_us <= now_us).collect::<Vec<_>>()
+        {
+            self.put(name, bytes);
+        }
+    }
+}
+
+pub(super) fn file_of(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or_default()
+}
+
+/// One process's access to the bucket.
+#[derive(Clone)]
+pub struct BucketClient {
+    bucket: SimBucket,
+    /// The checks have none: their requests succeed at once.
+    timers: Option<Rc<Timers>>,
+    random: Rc<RefCell<Random>>,
+}
+
+impl BucketClient {
+    /// See the fields.
+    pub fn new(bucket: &SimBucket, timers: Option<Rc<Timers>>, seed: u64) -> Self {
+        BucketClient { bucket: Rc::clone(bucket), timers, random: Rc::new(Random::new(seed).into()) }
+    }
+
+    fn fails_once_in(&self, chances: u64) -> bool {
+        self.timers.is_some() && !self.bucket.borrow().is_reliable && self.random.borrow_mut().one_in(chances)
+    }
+
+    async fn travel(&self) -> Result<(), &'static str> {
+        let Some(timers) = &self.timers else { return Ok(()) };
+        let most_us = if self.fails_once_in(80) { 1_000_000 } else { 8_000 };
+        let delay_us = self.random.borrow_mut().between(500, most_us);
+        timers.sleep(delay_us).await;
+        if timers.now_us() < self.bucket.borrow().outage_until_us || self.fails_once_in(100) {
+            Err("503")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn request<T: 'static>(
+        &self,
+        action: &'static str,
+        name: &str,
+        serve: impl FnOnce(&Self, &str) -> Result<T, &'static str> + 'static,
+    ) -> Pending<T> {
+        let (client, name) = (self.clone(), name.to_owned());
+        Box::pin(async move {
+            let served = client.travel().await.and_then(|()| serve(&client, &name));
+            client.travel().await.and(served).map_err(|cause| RemoteError::Request {
+                action,
+                name,
+                cause: cause.to_owned(),
+            })
+        })
+    }
+
+    fn body(&self, name: &str) -> Result<Bytes, &'static str> {
+        let bucket = self.bucket.borrow();
+        let original = bucket.originals.get(name).filter(|_| self.timers.is_none());
+        let stored = original.or(bucket.stored.get(name)).cloned().ok_or("404")?;
+        if !self.fails_once_in(50) || stored.is_empty() {
+            return Ok(stored);
+        }
+        let mut flipped = stored.to_vec();
+        flipped[self.random.borrow_mut().below(stored.len() as u64) as usize] ^= 1;
+        Ok(flipped.into())
+    }
+}
+
+impl Bucket for BucketClient {
+    fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
+        // The original is charged to the broker's memory.
+        let bytes = Bytes::copy_from_slice(&bytes);
+        self.request("write", name, move |client, name| {
+            if let Some(timers) = client.timers.as_ref().filter(|_| client.fails_once_in(50)) {
+                let due_us = timers.now_us() + client.random.borrow_mut().below(4_000_000);
+                client.bucket.borrow_mut().late.push((due_us, name.to_owned(), bytes));
+                return Err("timeout");
+            }
+            client.bucket.borrow_mut().put(name.to_owned(), bytes);
+            Ok(())
+        })
+    }
+
+    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
+        self.request("write", name, |client, name| {
+            Ok(Box::new(Parts(client.clone(), name.to_owned(), Vec::new())) as Box<dyn Upload>)
+        })
+    }
+
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
+        self.request("read", name, move |client, name| {
+            let mut body = client.body(name)?;
+            if body.len() < position as usize + lengths.iter().sum::<usize>() {
+                return Err("416");
+            }
+            let mut body = body.split_off(position as usize);
+            Ok(lengths.into_iter().map(|length| Checksummed::new(body.split_to(length))).collect())
+        })
+    }
+
+    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>> {
+        self.request("read", name, move |client, name| {
+            Ok(Some(client.body(name)?).filter(|body| body.len() <= max_bytes))
+        })
+    }
+
+    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {
+        self.request("list", directory, |client, directory| {
+            let bucket = client.bucket.borrow();
+            let originals = bucket
+                .originals
+                .iter()
+                .filter(|(name, _)| client.timers.is_none() && name.starts_with(directory));
+            let objects = bucket.list(directory).map(|name| (name, &bucket.stored[name])).chain(originals);
+            Ok(objects.map(|(name, bytes)| (file_of(name).to_owned(), bytes.len() as u64)).collect())
+        })
+    }
+
+    fn list_directories(&self, directory: &str) -> Pending<Vec<String>> {
+        self.request("list", directory, |client, directory| {
+            let child = |name: &String| Some(name[directory.len() + 1..].split_once('/')?.0.to_owned());
+            Ok(Vec::from_iter(
+                client.bucket.borrow().list(directory).filter_map(child).collect::<BTreeSet<_>>(),
+            ))
+        })
+    }
+
+    fn delete(&self, names: &[String]) -> Pending<()> {
+        let names = names.to_vec();
+        self.request("delete", "objects", move |client, _| {
+            client.bucket.borrow_mut().delete(&names);
+            Ok(())
+        })
+    }
+
+    /// Enough to make a missing decryption fail.
+    fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {
+        Some([b"!", plaintext].concat().into())
+    }
+
+    fn decrypt(&self, ciphertext: &[u8]) -> Option<Bytes> {
+        ciphertext.strip_prefix(b"!").map(Bytes::copy_from_slice)
+    }
+}
+
+struct Parts(BucketClient, String, Vec<u8>);
+
+impl Upload for Parts {
+    fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
+        self.2.extend_from_slice(&bytes);
+        self.0.request("write", &self.1, |_, _| Ok(()))
+    }
+
+    fn complete(self: Box<Self>) -> Pending<()> {
+        self.0.put(&self.1, self.2.into())
+    }
+}

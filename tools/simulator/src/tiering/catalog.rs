@@ -1,0 +1,78 @@
+//! Checks the records of the catalog, and the state of replicas that start at the tiered end.
+
+use std::collections::BTreeMap;
+
+use coord::coordinator::CoordinatorRecord;
+use coord::remote::CatalogRecord;
+use protocol::records::RecordIter;
+use storage::disk::Disk;
+use storage::remote::Manifest;
+use storage::{Offset, PartitionLog};
+
+use crate::oracle::Oracle;
+use crate::shard::StoredBatch;
+
+/// The committed manifests of each generation.
+#[derive(Debug, Default)]
+pub struct Manifests(BTreeMap<u64, Vec<Manifest>>);
+
+impl Manifests {
+    /// The earlier versions of a manifest that have fewer records.
+    pub(super) fn ending_before(&self, manifest: &Manifest) -> Vec<Manifest> {
+        self.0
+            .get(&manifest.generation)
+            .into_iter()
+            .flatten()
+            .filter(|old| old.end < manifest.end)
+            .cloned()
+            .collect()
+    }
+
+    /// A manifest never goes back to an earlier writer, or to earlier offsets.
+    pub fn committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+        let view = batch.view();
+        for record in RecordIter::new(&view, view.payload()).flatten() {
+            if let CatalogRecord::Manifest(_, Some(new)) =
+                CatalogRecord::decode(record.key.unwrap_or_default(), record.value)
+                    .map_err(|error| error.to_string())?
+            {
+                let versions = self.0.entry(new.generation).or_default();
+                let goes_back = |old: &&Manifest| {
+                    new.writer < old.writer || new.end < old.end || new.log_start < old.log_start
+                };
+                if let Some(old) = versions.last().filter(goes_back) {
+                    return Err(format!("{new:?} replaces {old:?}"));
+                }
+                versions.push(new);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Oracle {
+    /// A replica has restarted at `start`. It knows where the idempotent producers stopped that have written nothing since.
+    pub(crate) fn seeded(&mut self, log: &PartitionLog<impl Disk>, start: Offset) {
+        // A leader that has lost its checkpoints knows only the producers of its local records.
+        let is_exact = self.is_tiered(log.id()) && !self.counts.contains_key("damaged data directories");
+        let Some(history) = self.history(log.id()).filter(|_| is_exact) else { return };
+        let lasts: BTreeMap<_, _> = history
+            .from(history.deleted_below)
+            .iter()
+            .map(|batch| (batch.view().producer_id(), batch.span.end_offset))
+            .collect();
+        let is_known = |id: i64, end: Offset| {
+            log.producers().iter().any(|known| known.producer_id.0 == id && known.last_offset.next() >= end)
+        };
+        let is_quiet = |id: &i64, end: Offset| {
+            end <= start && history.last_acknowledged.contains_key(id) && self.quiet_producers.contains(id)
+        };
+        if let Some((id, _)) = lasts.into_iter().find(|(id, end)| is_quiet(id, *end) && !is_known(*id, *end))
+        {
+            self.fail(
+                Some(log.id()),
+                format!("a replica that starts at {start} does not know producer {id}"),
+            );
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Reads each restore point when it appears: its objects exist, its logs are prefixes of what was committed, and it is consistent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::ops::Range;
+
+use broker_engine::remote::RemoteHost;
+use coord::metadata::{MetadataImage, decode_entry};
+use futures::FutureExt;
+use protocol::records::{EndTxnMarker, RecordIter};
+use storage::remote::codec::Document;
+use storage::remote::{
+    Archive, MarkerKind, PackSizes, Page, Point, PointId, SavedLog, SavedLogs, directory_of,
+};
+use storage::{Offset, ProducerId, TopicIdPartition};
+
+use super::bucket::file_of;
+use super::{BucketClient, CLONES};
+use crate::message::{CLEANUP_POLICY, OFFSETS_TOPIC};
+use crate::oracle::Oracle;
+use crate::shard::StoredBatch;
+use crate::transactions::Work;
+use crate::world::World;
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// What a point was found to have.
+#[derive(Default, Clone)]
+pub(super) struct Checked {
+    pub objects: BTreeSet<String>,
+    /// Those of its generations.
+    directories: BTreeSet<String>,
+    pub logs: BTreeMap<TopicIdPartition, Range<Offset>>,
+}
+
+impl World {
+    /// After every event.
+    pub(crate) fn check_bucket(&mut self) {
+        let Some(bucket) = self.bucket.clone() else { return };
+        let Some(backup) = self.oracle.truth.backup().cloned() else { return };
+        bucket.borrow_mut().complete_late_writes(self.now_us);
+        let own = |name: &str| PointId::parse(file_of(name)).filter(|id| id.owner == backup.owner);
+        let new: Vec<_> = bucket.borrow_mut().unchecked.extract_if(.., |name| own(name).is_some()).collect();
+        for id in
+            new.iter().filter_map(|name| own(name)).filter(|id| bucket.borrow().points().kept.contains(id))
+        {
+            let client = BucketClient::new(&bucket, None, 0);
+            self.trace.note(|| format!("the bucket has {id:?}"));
+            self.oracle
+                .count(if id.is_complete { "complete restore points" } else { "partial restore points" }, 1);
+            match check(&self.oracle, Archive { bucket: &client, id: backup.id }, id)
+                .now_or_never()
+                .expect("nothing waits")
+            {
+                Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
+                Err(error) => self.oracle.fail_bucket(format!("{id:?}: {error}")),
+            }
+        }
+        if let Some(problem) = bucket.borrow().problem.clone() {
+            self.oracle.fail_bucket(problem);
+        }
+    }
+
+    /// At rest, the newest point has all records, and its objects are intact.
+    pub(super) fn incomplete_point(&self) -> Option<String> {
+        let (bucket, truth) = (self.bucket.as_ref()?.borrow(), &self.oracle.truth);
+        let newest = bucket.checked.last_key_value().filter(|(id, _)| {
+            id.is_complete && truth.backup().is_some_and(|backup| backup.owner == id.owner)
+        });
+        let Some((_, newest)) = newest else {
+            return Some("the newest restore point is not complete".to_owned());
+        };
+        for (id, _) in self.partitions().filter(|(id, _)| self.oracle.is_tiered(*id)) {
+            if newest
+                .logs
+                .get(&id)
+                .is_none_or(|saved| self.oracle.history(id).is_some_and(|history| saved.end < history.end()))
+            {
+                return Some(format!("no restore point has all of {id}"));
+            }
+        }
+        bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
+    }
+
+    /// Besides, the health check passes, and other chunks are gone unless their quarantine cannot end.
+    pub(crate) fn unsettled_bucket(&self) -> Option<String> {
+        let bucket = self.bucket.as_ref()?.borrow();
+        if let Some(text) = self.incomplete_point().or_else(|| self.tiering_problem()) {
+            return Some(text);
+        }
+        let (id, newest) = bucket.checked.last_key_value()?;
+        // A controller whose clock was ahead keeps the points of a predecessor for days. What a snapshot has uploaded before it
+        // noticed the lease may have a later writer or later offsets than the partition, and then stays.
+        if bucket.points().has_predecessor(id.owner)
+            || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
+        {
+            return None;
+        }
+        // The manifests of a failed clone keep their chunks for an hour.
+        let mut catalogs =
+            self.nodes.iter().flat_map(|node| node.shard.shard().remote().catalogs.partitions());
+        if catalogs.any(|home| {
+            home.look(|catalog| {
+                catalog
+                    .manifests()
+                    .values()
+                    .any(|manifest| manifest.writer == 0 && !manifest.ancestors.is_empty())
+            }) == Some(true)
+        }) {
+            return None;
+        }
+        let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
+        let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
+        let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
+        // A predecessor's later records stay. So does what has a date that some node has yet to prove, after a jump of a clock.
+        let proven_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().proven.0).min()?;
+        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
+        let is_kept = |name: &String| {
+            newest.objects.contains(name)
+                || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
+        };
+        chunks.find(|name| !is_kept(name)).map(|name| format!("{name} is an orphan"))
+    }
+}
+
+async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> Outcome<Checked> {
+    let (point, mut image, mut checked) =
+        (archive.point(id).await?, MetadataImage::new(), Checked::default());
+    image.replay_all(&decode_entry(&archive.metadata(&point)?)?)?;
+    checked
+        .objects
+        .extend(point.packs.iter().map(|pack| archive.pack_name(pack)).chain([archive.point_name(&id)]));
+    let SavedLogs { logs, sizes, mut lost_packs } = archive.logs(&point, |_| true).await?;
+    lost_packs.pop().map_or(Ok(()), Err)?;
+    for topic in image
+        .topics()
+        .filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC && !oracle.judges_only_bucket)
+    {
+        let origin =
+            if topic.name.starts_with(CLONES) { image.topic("t0").ok_or("no source")? } else { topic };
+        for id in topic.indexed_partitions().map(|(index, _)| TopicIdPartition::new(topic.id, index)) {
+            if point.missed.contains(&id) && !logs.contains_key(&id) {
+                continue;
+            }
+            let saved = logs.get(&id).ok_or_else(|| format!("{id} is absent"))?;
+            let offsets =
+                saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
+            let found = read(archive, &sizes, id, saved, &mut checked).await?;
+            compare(
+                oracle,
+                TopicIdPartition { topic_id: origin.id, ..id },
+                &offsets,
+                found,
+                topic.configs.contains_key(CLEANUP_POLICY),
+            )
+            .map_err(|error| format!("{id} {offsets:?}: {error}"))?;
+            checked.logs.insert(id, offsets);
+        }
+    }
+    if id.is_complete && !oracle.judges_only_bucket {
+        check_transactions(oracle, &point, &checked)?;
+        check_order(oracle, &checked)?;
+    }
+    Ok(checked)
+}
+
+async fn read(
+    archive: Archive<'_>,
+    sizes: &PackSizes,
+    id: TopicIdPartition,
+    saved: &SavedLog,
+    checked: &mut Checked,
+) -> Outcome<Vec<StoredBatch>> {
+    let mut batches = Vec::new();
+    checked.directories.extend(
+        saved
+            .manifest
+            .iter()
+            .flat_map(|manifest| manifest.generations())
+            .map(|generation| directory_of(id, generation)),
+    );
+    for extent in saved.manifest.iter().flat_map(|manifest| &manifest.extents) {
+        let name = extent.object.name(id);
+        let chunks = if extent.is_page {
+            Page::from_bytes(&archive.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
+        } else {
+            vec![*extent]
+        };
+        checked.objects.insert(name);
+        for chunk in chunks.iter().filter(|chunk| chunk.end > extent.start) {
+            let bytes = archive
+                .bucket
+                .get(&chunk.object.name(id), usize::MAX)
+                .await?
+                .unwrap_or_default()
+                .slice(..chunk.bytes as usize);
+            let stored = StoredBatch::parse_all(&[bytes]).ok_or("a chunk is corrupt")?;
+            batches.extend(stored);
+            checked.objects.insert(chunk.object.name(id));
+        }
+    }
+    for (pack, piece) in &saved.pieces {
+        let packed = StoredBatch::parse_all(&[archive.read(sizes, *pack, &[*piece]).await?.remove(0)?])
+            .ok_or("a pack is corrupt")?;
+        batches.extend(packed.into_iter().filter(|batch| batch.span.end_offset > saved.start));
+        checked.objects.insert(archive.pack_name(pack));
+    }
+    Ok(batches)
+}
+
+fn compare(
+    oracle: &Oracle,
+    id: TopicIdPartition,
+    offsets: &Range<Offset>,
+    mut found: Vec<StoredBatch>,
+    is_compacted: bool,
+) -> Outcome<()> {
+    let history = oracle.history(id).ok_or("it was never led")?;
+    if offsets.start > history.deleted_below
+        || offsets.end > history.end() && history.deleted_below < offsets.end
+    {
+        return Err(format!("the log is {}..{}", history.deleted_below, history.end()).into());
+    }
+    found.retain(|batch| batch.span.end_offset > offsets.start);
+    let expected = history.from(offsets.start);
+    let expected = &expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)];
+    // The offset of each key's value.
+    let table = |batches: &[StoredBatch]| {
+        let mut table = BTreeMap::new();
+        for view in
+            batches.iter().filter(|batch| oracle.transactions.counts(id, batch)).map(StoredBatch::view)
+        {
+            for record in RecordIter::new(&view, view.payload())
+                .flatten()
+                .filter(|record| record.offset >= offsets.start.0)
+            {
+                table.insert(record.key.map(<[u8]>::to_vec), record.value.map(|_| record.offset));
+            }
+        }
+        table.into_values().flatten().collect::<Vec<_>>()
+    };
+    match is_compacted {
+        true if table(expected) != table(&found) => {
+            Err(format!("the keys have their values at {:?} instead of {:?}", table(&found), table(expected))
+                .into())
+        }
+        false if expected != found => Err(format!(
+            "it has {} batches, which are not the {} committed ones",
+            found.len(),
+            expected.len()
+        )
+        .into()),
+        _ => Ok(()),
+    }
+}
+
+/// A restore commits all batches of a transaction, or none.
+fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outcome<()> {
+    let mut fates = BTreeMap::new();
+    let offsets_topic = oracle.truth.topic(OFFSETS_TOPIC).map(|topic| topic.id);
+    for (id, saved) in &checked.logs {
+        let Some(history) = oracle.history(*id) else { continue };
+        // A retried offset commit is appended twice, and the client may end its transaction after the first.
+        let repeats_saved = |batch: &StoredBatch| {
+            let mut earlier =
+                history.committed.iter().take_while(|earlier| earlier.span.end_offset <= saved.end);
+            Some(id.topic_id) == offsets_topic && earlier.any(|earlier| Work::of(earlier) == Work::of(batch))
+        };
+        let mut next_markers = BTreeMap::new();
+        for batch in history.committed.iter().rev().filter(|batch| batch.view().is_transactional()) {
+            let (producer, is_saved) =
+                (ProducerId(batch.view().producer_id()), batch.span.end_offset <= saved.end);
+            if let Some(marker) = EndTxnMarker::read(&batch.view()) {
+                next_markers.extend(is_saved.then_some((producer, marker.committed)));
+            } else if let Some((work, _)) = Work::of(batch).filter(|_| batch.span.end_offset > saved.start)
+                && (is_saved || !repeats_saved(batch))
+            {
+                let commits = is_saved
+                    && next_markers.get(&producer).copied().unwrap_or(point.committing.contains(&producer));
+                if *fates.entry(work.transaction).or_insert(commits) != commits {
+                    return Err(format!("{work:?} is torn").into());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// It has every record that was committed before one of its offsets was.
+fn check_order(oracle: &Oracle, checked: &Checked) -> Outcome<()> {
+    let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
+    for (id, saved) in &checked.logs {
+        let Some(history) = oracle.history(*id) else { continue };
+        let (included, lost) =
+            history.committed_us.split_at(history.committed.len() - history.from(saved.end).len());
+        match oracle.is_tiered(*id) {
+            true => first_lost_us = lost.iter().copied().fold(first_lost_us, u64::min),
+            false => last_offset_us = included.iter().copied().fold(last_offset_us, u64::max),
+        }
+    }
+    if last_offset_us > first_lost_us {
+        Err("its committed offsets are newer than its records".into())
+    } else {
+        Ok(())
+    }
+}

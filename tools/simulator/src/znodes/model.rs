@@ -1,0 +1,199 @@
+//! A tree of znodes that is small enough to be read: what records make of it, and what it answers. It shares no decision with `coord::znode`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord::coordinator::CoordinatorRecord;
+use coord::znode::node::Lifetime;
+use coord::znode::{ZnodeRecord, path};
+use protocol::records::RecordIter;
+use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpResult, Reply, Request, Stat};
+
+use crate::shard::StoredBatch;
+
+/// A node, without its times and its access control list.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Node {
+    pub data: Vec<u8>,
+    pub created: i64,
+    pub modified: i64,
+    /// The session that it ends with, or 0.
+    pub owner: i64,
+    version: i32,
+    children_changed: i64,
+    creations: i32,
+}
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Model {
+    pub nodes: BTreeMap<String, Node>,
+    pub sessions: BTreeSet<i64>,
+}
+
+impl Default for Model {
+    fn default() -> Self {
+        Model { nodes: [("/".to_owned(), Node::default())].into(), sessions: BTreeSet::new() }
+    }
+}
+
+impl Model {
+    /// Takes a batch of `__znodes`.
+    pub fn replay(&mut self, batch: &StoredBatch) {
+        let view = batch.view();
+        for record in RecordIter::new(&view, view.payload()).flatten() {
+            let record = ZnodeRecord::decode(record.key.unwrap_or_default(), record.value);
+            match record.expect("only the tree writes here") {
+                ZnodeRecord::Node(path, Some(state)) => {
+                    let node = self.nodes.entry(path.to_string()).or_default();
+                    node.data = state.data.as_deref().unwrap_or_default().to_vec();
+                    (node.created, node.modified, node.version) =
+                        (state.created, state.modified, state.version);
+                    node.owner = if let Lifetime::Session(id) = state.lifetime { id } else { 0 };
+                }
+                ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
+                ZnodeRecord::Family(path, None) if !self.nodes.contains_key(&*path) => {}
+                ZnodeRecord::Family(path, family) => {
+                    let (node, family) =
+                        (self.nodes.entry(path.to_string()).or_default(), family.unwrap_or_default());
+                    (node.children_changed, node.creations) = (family.changed, family.creations);
+                }
+                ZnodeRecord::Session(id, Some(_)) => drop(self.sessions.insert(id)),
+                ZnodeRecord::Session(id, None) => drop(self.sessions.remove(&id)),
+                ZnodeRecord::Tree { .. } | ZnodeRecord::Seen(_) => {}
+            }
+        }
+    }
+
+    /// Carries out a request of a session as the transaction `zxid`.
+    pub fn answer(
+        &mut self,
+        request: &Request<'_>,
+        session: i64,
+        zxid: i64,
+    ) -> Result<Reply<'static>, ErrorCode> {
+        Ok(match request {
+            Request::Op(op) => match self.apply(op, session, zxid)? {
+                OpResult::Create(path) => Reply::Path(path),
+                OpResult::SetData(stat) => Reply::Stat(stat),
+                _ => Reply::Nothing,
+            },
+            Request::Multi(ops) => Reply::Multi(self.apply_all(ops, session, zxid)),
+            Request::Exists { path, .. } => Reply::Stat(self.stat(path)?),
+            Request::GetData { path, .. } => {
+                Reply::Data(Some(self.node(path)?.data.clone().into()), self.stat(path)?)
+            }
+            Request::GetChildren { path, .. } => {
+                let names = self.children(path).map(|name| name.to_owned().into());
+                Reply::Children(names.collect(), self.stat(path)?)
+            }
+            Request::Sync { path } => Reply::Path((*path).to_owned().into()),
+            Request::Close => {
+                let own = self.nodes.iter().filter(|(_, node)| node.owner == session);
+                for path in own.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+                    self.apply(&Op::Delete { path: &path, version: -1 }, session, zxid)?;
+                }
+                self.sessions.remove(&session);
+                Reply::Nothing
+            }
+            _ => Reply::Nothing,
+        })
+    }
+
+    /// All of the operations, or none.
+    fn apply_all(&mut self, ops: &[Op<'_>], session: i64, zxid: i64) -> Vec<OpResult<'static>> {
+        let (mut draft, mut results) = (self.clone(), Vec::new());
+        for op in ops {
+            match draft.apply(op, session, zxid) {
+                Ok(result) => results.push(result),
+                Err(code) => {
+                    results.fill(OpResult::Error(ErrorCode::OK));
+                    results.push(OpResult::Error(code));
+                    results.resize(ops.len(), OpResult::Error(ErrorCode::RUNTIME_INCONSISTENCY));
+                    return results;
+                }
+            }
+        }
+        *self = draft;
+        results
+    }
+
+    fn apply(&mut self, op: &Op<'_>, session: i64, zxid: i64) -> Result<OpResult<'static>, ErrorCode> {
+        let (parent, _) = path::split(op.path()).expect("nobody changes the root");
+        match *op {
+            Op::Create { path, data, flags, .. } => {
+                let mode = CreateMode::from_flags(flags).expect("clients know the flags");
+                let number = self.node(parent)?.creations;
+                let path = if mode.is_sequential() { format!("{path}{number:010}") } else { path.to_owned() };
+                if self.nodes.contains_key(&path) {
+                    return Err(ErrorCode::NODE_EXISTS);
+                }
+                let owner = if matches!(mode, CreateMode::Ephemeral { .. }) { session } else { 0 };
+                let data = data.unwrap_or_default().to_vec();
+                let node = Node { data, created: zxid, modified: zxid, owner, ..Node::default() };
+                self.nodes.insert(path.clone(), node);
+                let parent = self.node_at(parent, -1)?;
+                (parent.children_changed, parent.creations) = (zxid, number + 1);
+                Ok(OpResult::Create(path.into()))
+            }
+            Op::SetData { path, data, version } => {
+                let node = self.node_at(path, version)?;
+                (node.data, node.modified) = (data.unwrap_or_default().to_vec(), zxid);
+                node.version += 1;
+                self.stat(path).map(OpResult::SetData)
+            }
+            Op::Delete { path, version } => {
+                self.node_at(path, version)?;
+                self.nodes.remove(path);
+                self.node_at(parent, -1)?.children_changed = zxid;
+                Ok(OpResult::Delete)
+            }
+            _ => unreachable!("no client asks for {op:?}"),
+        }
+    }
+
+    fn node(&self, path: &str) -> Result<&Node, ErrorCode> {
+        self.nodes.get(path).ok_or(ErrorCode::NO_NODE)
+    }
+
+    /// A node that has this version; -1 is any.
+    fn node_at(&mut self, path: &str, version: i32) -> Result<&mut Node, ErrorCode> {
+        let node = self.nodes.get_mut(path).ok_or(ErrorCode::NO_NODE)?;
+        if version == -1 || version == node.version { Ok(node) } else { Err(ErrorCode::BAD_VERSION) }
+    }
+
+    fn children<'a>(&'a self, of: &'a str) -> impl Iterator<Item = &'a str> {
+        let all = self.nodes.keys().filter_map(|path| path::split(path));
+        all.filter(move |(parent, _)| *parent == of).map(|(_, name)| name)
+    }
+
+    /// What a client is told of a node, without times.
+    pub fn stat(&self, path: &str) -> Result<Stat, ErrorCode> {
+        let (node, children) = (self.node(path)?, self.children(path).count() as i32);
+        Ok(Stat {
+            czxid: node.created,
+            mzxid: node.modified,
+            version: node.version,
+            cversion: 2 * node.creations - children,
+            ephemeral_owner: node.owner,
+            data_length: node.data.len() as i32,
+            num_children: children,
+            pzxid: node.children_changed.max(node.created),
+            ..Stat::default()
+        })
+    }
+}
+
+/// An answer as the model would give it.
+pub fn without_times(mut reply: Reply<'_>) -> Reply<'_> {
+    let clear = |stat: &mut Stat| (stat.ctime, stat.mtime) = (0, 0);
+    match &mut reply {
+        Reply::Stat(stat) | Reply::Data(_, stat) | Reply::Children(_, stat) => clear(stat),
+        Reply::Multi(results) => results.iter_mut().for_each(|result| {
+            if let OpResult::SetData(stat) = result {
+                clear(stat);
+            }
+        }),
+        _ => {}
+    }
+    reply
+}
