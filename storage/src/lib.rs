@@ -5,6 +5,8 @@
 //! | [`clock`] | wall clock and monotonic clock as types of their own; what guards deletion against a clock that jumps |
 //! | [`types`] | offsets, epochs, ids as types of their own |
 //! | [`error`] | the crate's errors |
+//! | [`config`] | a topic's configuration, typed |
+//! | `aborted`, `read_outcome` | what logs and their chunks both return |
 //! | [`disk`] | the [`disk::Disk`] trait; the real disk (direct I/O) and the simulated one |
 //! | [`journal`] | the ring of preallocated files that makes appends of all partitions durable |
 //! | [`record_log`] | a small durable log of opaque records with snapshots |
@@ -15,13 +17,16 @@
 //! | [`remote`] | tiered storage: the objects in a bucket, and reading them |
 //! | [`planted`] | rules that tests of the tests can leave out |
 
+mod aborted;
 pub mod clock;
+pub mod config;
 pub mod data_dir;
 pub mod disk;
 pub mod error;
 pub mod journal;
 pub mod partition;
 pub mod planted;
+mod read_outcome;
 pub mod record_log;
 pub mod remote;
 pub mod store;
@@ -29,12 +34,14 @@ pub mod types;
 pub mod wake;
 
 pub use clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+pub use config::LogConfig;
 pub use error::{DiskError, DiskOperation, JournalError, StorageError};
+pub use read_outcome::ReadOutcome;
 pub use types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 
 pub use partition::{
-    AbortedTransaction, ActiveProducer, AppendContext, AppendError, AppendOutcome, LogConfig, LogOffsets,
-    OpenTransaction, PartitionLog, ReadError, ReadOutcome, cleaner,
+    AbortedTransaction, ActiveProducer, AppendContext, AppendError, AppendOutcome, LogOffsets,
+    OpenTransaction, PartitionLog, ReadError, cleaner,
 };
 pub use store::{PartitionSpec, RecoveryReport, ShardStore, StoreConfig, StoreStats};
 pub use wake::WakeSignal;

@@ -3,8 +3,10 @@
 //! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the simulator implement.
 //! A module uses only those listed before it:
 //!
-//! - `metrics`: a shard's counters; `node`: what all shards of a node share, and startup errors;
+//! - `metrics`: a shard's counters;
+//! - `rejections`: why a batch was rejected, and the pipelined batches that share that fate;
 //! - `replication`: replicas, and the traffic between leaders and followers;
+//! - `node`: what all shards of a node share, and startup errors;
 //! - `data`: appends, reads and fetch sessions;
 //! - `links`: links to other nodes by node id, and requests over them;
 //! - `coordinators`: hosting of coordinators, and the group coordinator;
@@ -25,6 +27,7 @@ pub mod logs;
 pub mod metadata;
 pub mod metrics;
 pub mod node;
+pub mod rejections;
 pub mod remote;
 pub mod repair;
 pub mod replication;

@@ -20,7 +20,6 @@ use broker_engine::controller::{self, CONTROLLER_SHARD, ControllerConfig, ShardM
 use broker_engine::coordinators::groups::{self, Groups};
 use broker_engine::coordinators::kinds::Change;
 use broker_engine::data::append_queue::AppendQueue;
-use broker_engine::data::rejections::Rejections;
 use broker_engine::data::sessions::{FetchSessions, SessionLimits};
 use broker_engine::links::asking::AskedNodes;
 use broker_engine::logs::{self, moves};
@@ -28,6 +27,7 @@ use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::node::{BrokerInfo, Budgets, Error};
+use broker_engine::rejections::Rejections;
 use broker_engine::remote::{self, Remote, RemoteSettings};
 use broker_engine::repair;
 use broker_engine::share::Queues;

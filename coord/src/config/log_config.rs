@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use storage::LogConfig;
-use storage::partition::config::{TimestampType, TopicCompression};
+use storage::config::{TimestampType, TopicCompression};
 
 use super::defaults::TopicDefaults;
 use super::definition::list_elements;
@@ -118,7 +118,7 @@ struct Values<'a> {
 }
 
 impl Values<'_> {
-    fn tiering(&self) -> storage::partition::Tiering {
+    fn tiering(&self) -> storage::config::Tiering {
         let is_copy_disabled = self.text("remote.log.copy.disable") == "true";
         let [(local_retention_ms, copy_lag_ms), (local_retention_bytes, copy_lag_bytes)] = ["ms", "bytes"]
             .map(|unit| {
@@ -129,7 +129,7 @@ impl Values<'_> {
                 let local = if is_tighter { local } else { total };
                 (local, if lag < 0 { local } else { lag })
             });
-        storage::partition::Tiering {
+        storage::config::Tiering {
             local_retention_ms,
             local_retention_bytes,
             copy_lag_ms,

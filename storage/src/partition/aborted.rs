@@ -10,6 +10,7 @@
 //! All integers are big-endian.
 
 use crate::{
+    aborted::{Aborted, gather},
     disk::{Disk, DiskFile, OpenMode},
     error::StorageError,
     partition::{
@@ -39,16 +40,6 @@ pub struct AbortedTransaction {
     pub producer_id: ProducerId,
     /// Its records from here on, to the next marker, do not count.
     pub first_offset: Offset,
-}
-
-/// An aborted transaction, and where it ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Aborted {
-    pub producer_id: ProducerId,
-    pub first_offset: Offset,
-    pub marker: Offset,
-    /// First offset of the oldest transaction that was open when this one had ended, or the offset behind the marker: those that are aborted later begin there or behind.
-    pub last_stable_offset: Offset,
 }
 
 impl Aborted {
@@ -100,25 +91,6 @@ fn decode(bytes: &[u8], end: Offset) -> Option<Vec<Aborted>> {
         && entries.is_sorted_by(|a, b| a.marker < b.marker)
         && entries.last().is_none_or(|last| last.marker < end);
     is_sound.then_some(entries)
-}
-
-/// Adds those of `entries` that a reader has to know of who has read from `from` up to `next_offset`. Answers whether later entries are of no interest.
-pub(crate) fn gather(
-    entries: &[Aborted],
-    from: Offset,
-    next_offset: Offset,
-    found: &mut Vec<Aborted>,
-) -> bool {
-    let first = entries.partition_point(|entry| entry.marker < from);
-    for entry in &entries[first..] {
-        if entry.first_offset < next_offset {
-            found.push(*entry);
-        }
-        if entry.last_stable_offset >= next_offset {
-            return true;
-        }
-    }
-    false
 }
 
 impl<D: Disk> PartitionLog<D> {

@@ -1,24 +1,21 @@
 //! Appending to a log: what a client's batch has to meet, and how any batch gets its place.
 
-use crate::{
-    clock::WallClockMs,
-    disk::Disk,
-    journal::{CommitSeq, Durability, EntryHeader, EntryKind},
-    partition::{
-        config::TimestampType,
-        error::AppendError,
-        log::{LogInner, PartitionLog},
-        producer_state::{BatchKind, ProducerBatch, SequenceCheck},
-        segment::NextBatch,
-        state::{Availability, LogState, PlacedBatch},
-        tail::{TailBatch, whole_seconds},
-        transactions::{EPOCH_PER_TRANSACTION, MarkerCheck, check_marker},
-    },
-    planted::PlantedBug,
-    store::shared::add,
-    types::{LeaderEpoch, Offset, ProducerId},
-};
 use protocol::records::{BatchView, EndTxnMarker, Origin, ValidatedBatch};
+
+use crate::clock::WallClockMs;
+use crate::config::TimestampType;
+use crate::disk::Disk;
+use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind};
+use crate::partition::error::AppendError;
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::producer_state::{BatchKind, ProducerBatch, SequenceCheck};
+use crate::partition::segment::NextBatch;
+use crate::partition::state::{Availability, LogState, PlacedBatch};
+use crate::partition::tail::{TailBatch, whole_seconds};
+use crate::partition::transactions::{EPOCH_PER_TRANSACTION, MarkerCheck, check_marker};
+use crate::planted::PlantedBug;
+use crate::store::shared::add;
+use crate::types::{LeaderEpoch, Offset, ProducerId};
 
 /// A batch to be placed in a log.
 pub(super) struct BatchContent<'a> {

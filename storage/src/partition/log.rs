@@ -1,29 +1,30 @@
 //! [`PartitionLog`]: the handle through which the broker appends to, reads from and asks about one partition; what can be told without a read is here.
 
-use super::producer_state::SequenceCheck;
-use crate::{
-    data_dir::FormatVersion,
-    disk::Disk,
-    partition::{
-        config::LogConfig,
-        producer_state::ProducerEntry,
-        recover::Findings,
-        segment::{self, SegmentMeta},
-        state::{Availability, LogOffsets, LogState},
-        transactions::OpenTransaction,
-        write::WriteMode,
-    },
-    store::{cache::LogIndex, config::PartitionSpec, segment_files::SegmentKey, shared::Shared},
-    types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition},
-    wake::WakeSignal,
-};
-use protocol::records::{BatchView, NO_SEQUENCE};
 use std::{
     cell::{Cell, RefCell},
     fmt,
     path::PathBuf,
     rc::Rc,
 };
+
+use protocol::records::{BatchView, NO_SEQUENCE};
+
+use super::producer_state::SequenceCheck;
+use crate::config::LogConfig;
+use crate::data_dir::FormatVersion;
+use crate::disk::Disk;
+use crate::partition::producer_state::ProducerEntry;
+use crate::partition::recover::Findings;
+use crate::partition::segment::{self, SegmentMeta};
+use crate::partition::state::{Availability, LogOffsets, LogState};
+use crate::partition::transactions::OpenTransaction;
+use crate::partition::write::WriteMode;
+use crate::store::cache::LogIndex;
+use crate::store::config::PartitionSpec;
+use crate::store::segment_files::SegmentKey;
+use crate::store::shared::Shared;
+use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
+use crate::wake::WakeSignal;
 
 /// One partition's log of this shard. A cheap handle: clones are the same log. Operations on a deleted log fail by name.
 pub struct PartitionLog<D: Disk> {

@@ -1,18 +1,14 @@
 //! Moving the log start forward: delete-records, and what retention wants of this log.
 
-use crate::{
-    disk::Disk,
-    error::StorageError,
-    journal::{CommitSeq, Durability, EntryHeader, EntryKind},
-    partition::{
-        config::LogConfig,
-        error::ReadError,
-        log::{LogInner, PartitionLog},
-        retention::{RetentionDecision, RetentionFacts},
-        state::LogState,
-    },
-    types::Offset,
-};
+use crate::config::LogConfig;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind};
+use crate::partition::error::ReadError;
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::retention::{RetentionDecision, RetentionFacts};
+use crate::partition::state::LogState;
+use crate::types::Offset;
 
 impl<D: Disk> PartitionLog<D> {
     /// Makes records below `before` unreadable (DeleteRecords, KIP-107); -1 means all below the high watermark. Durable when it returns. Answers the

@@ -21,7 +21,7 @@
 //! | `aside` | a dropped log's records, kept while it is copied again |
 //! | [`cleaner`] | log compaction |
 //! | `log_start`, [`retention`] | delete-records; which segments go |
-//! | [`config`] | the topic's configuration, typed |
+//! | `seed` | what a new replica of a tiered log needs to know about the records that it does not copy |
 //! | [`producer_state`] | what is remembered of producers |
 //! | `aborted` | which transactions were aborted, for readers of committed records |
 //! | `transactions` | open transactions, the last stable offset, and how markers are taken back |
@@ -38,7 +38,6 @@ mod append;
 mod aside;
 pub(crate) mod backlog;
 pub mod cleaner;
-pub mod config;
 mod cut;
 pub(crate) mod damage;
 pub(crate) mod damaged_files;
@@ -65,6 +64,7 @@ mod reserve;
 pub mod retention;
 pub(crate) mod scan;
 mod scrub;
+mod seed;
 pub mod segment;
 mod segments_ahead;
 pub(crate) mod state;
@@ -79,14 +79,13 @@ mod write_large;
 pub use aborted::AbortedTransaction;
 pub use append::{AppendContext, AppendOutcome};
 pub use aside::Aside;
-pub use config::{LogConfig, Tiering, TimestampType, TopicCompression};
 pub use cut::Cut;
 pub use damage::LogDamage;
 pub use error::{AppendError, ReadError};
 pub use log::{ActiveProducer, PartitionLog};
 pub use lookup::TimestampedOffset;
-pub use read::ReadOutcome;
 pub use repair::{Fetched, RecordSource};
 pub use replica::ReplicaAppend;
+pub use seed::Seed;
 pub use state::LogOffsets;
 pub use transactions::OpenTransaction;

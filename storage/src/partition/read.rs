@@ -4,6 +4,7 @@
 //! checked again afterwards. A read is repeated if a file of the log was swapped by compaction, truncated or recycled meanwhile, because it may have
 //! returned other bytes. A failed read is also repeated if its segment was deleted meanwhile: that file may be gone, or already shortened.
 
+use crate::ReadOutcome;
 use crate::{
     disk::Disk,
     error::StorageError,
@@ -19,17 +20,6 @@ use crate::{
 use bytes::Bytes;
 use protocol::wire::Few;
 use std::rc::Rc;
-
-/// Whole batches of a log.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ReadOutcome {
-    /// The batches, in pieces that may each hold several; exactly the bytes that were appended.
-    pub slices: Few<Bytes>,
-    /// Sum of the slices' lengths.
-    pub bytes: usize,
-    /// Where to read on: the offset after the last batch, or the offset asked for if there is none.
-    pub next_offset: Offset,
-}
 
 impl ReadOutcome {
     fn placeholders(from: Offset, next_offset: Offset) -> Self {

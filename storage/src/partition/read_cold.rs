@@ -6,27 +6,8 @@
 //! The kernel's read-ahead with `sendfile` takes 1.6 to 2.4 times the processor time, and gives half to two thirds of
 //! the rate: `cargo bench -p storage --bench cold_read`.
 
-use crate::{
-    clock::MonotonicMs,
-    disk::{Disk, DiskFile, DiskResult},
-    error::StorageError,
-    partition::{
-        error::ReadError,
-        index::holds_offset,
-        log::LogInner,
-        read::{ReadOutcome, Wanted},
-        scan::batch_size_at,
-        segment::SegmentMeta,
-    },
-    store::{
-        read_ahead::{
-            FoundPiece, PIECE_BYTES_MAX, PIECE_BYTES_MIN, PieceContent, PieceRead, ReadAhead, Reader,
-        },
-        segment_files::SegmentKey,
-        shared::{Shared, add},
-    },
-    types::Offset,
-};
+use std::{ops::Range, pin::pin, rc::Rc};
+
 use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt,
@@ -34,7 +15,23 @@ use futures::{
     stream::FuturesUnordered,
 };
 use protocol::records::{BatchView, iter_batches};
-use std::{ops::Range, pin::pin, rc::Rc};
+
+use crate::ReadOutcome;
+use crate::clock::MonotonicMs;
+use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::error::StorageError;
+use crate::partition::error::ReadError;
+use crate::partition::index::holds_offset;
+use crate::partition::log::LogInner;
+use crate::partition::read::Wanted;
+use crate::partition::scan::batch_size_at;
+use crate::partition::segment::SegmentMeta;
+use crate::store::read_ahead::{
+    FoundPiece, PIECE_BYTES_MAX, PIECE_BYTES_MIN, PieceContent, PieceRead, ReadAhead, Reader,
+};
+use crate::store::segment_files::SegmentKey;
+use crate::store::shared::{Shared, add};
+use crate::types::Offset;
 
 /// Most bytes that one read of a stranger takes from a segment, unless a single batch is larger.
 const STRANGER_BYTES_MAX: usize = 2 << 20;

@@ -5,10 +5,10 @@ use std::task::{Poll, ready};
 
 use protocol::records::iter_batches;
 
-use super::aborted::Aborted;
 use super::log::PartitionLog;
 use super::lookup::{TimestampedOffset, record_in};
 use super::read::Wanted;
+use crate::aborted::Aborted;
 use crate::disk::Disk;
 use crate::remote::codec::FormatError;
 use crate::remote::{Extent, Reader, RemoteError};

@@ -1,6 +1,6 @@
 //! Which segments retention lets go of. Pure; `UnifiedLog.deleteOldSegments`.
 
-use crate::partition::config::LogConfig;
+use crate::config::LogConfig;
 use crate::partition::segment::SegmentMeta;
 use crate::types::Offset;
 

@@ -1,6 +1,7 @@
 //! Segments of a partition: names, bookkeeping, and the decisions to roll and to delete. Pure.
 
-use crate::partition::{config::LogConfig, tail::TailBatch};
+use crate::config::LogConfig;
+use crate::partition::tail::TailBatch;
 use crate::types::Offset;
 
 /// Name of a segment's file with `suffix` ("log", "index", "timeindex"): the base offset in 20 digits.

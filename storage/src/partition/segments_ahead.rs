@@ -40,13 +40,14 @@ impl LogState {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        partition::{config::LogConfig, state::PlacedBatch, tail::TailBatch},
-        store::HighWatermarkMode,
-        types::{LeaderEpoch, Offset},
-    };
     use std::rc::Rc;
+
+    use super::*;
+    use crate::config::LogConfig;
+    use crate::partition::state::PlacedBatch;
+    use crate::partition::tail::TailBatch;
+    use crate::store::HighWatermarkMode;
+    use crate::types::{LeaderEpoch, Offset};
 
     #[test]
     fn batches_that_wait_are_counted_to_the_segments_that_they_will_be_in() {

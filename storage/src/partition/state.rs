@@ -9,33 +9,33 @@ mod opening;
 #[cfg(test)]
 mod tests;
 
-use crate::{
-    clock::{MonotonicMs, WallClockMs},
-    journal::Durability,
-    partition::{
-        aborted::Aborted,
-        aside::Aside,
-        backlog::Backlog,
-        config::LogConfig,
-        damage::Damage,
-        index::{IndexedBatch, SegmentIndex},
-        large_batch::{Bypass, LargeBatchEnd, LargeBatches},
-        leader_epoch::LeaderEpochCache,
-        producer_state::{BatchKind, EarlierProducers, ProducerBatch, ProducerEntry, ProducerStates},
-        segment::SegmentMeta,
-        tail::{Tail, TailBatch},
-        transactions::Transactions,
-        unsynced::Unsynced,
-    },
-    planted::PlantedBug,
-    store::{checkpoint::PartitionCheckpoint, config::HighWatermarkMode},
-    types::{LeaderEpoch, Offset, ProducerId},
-    wake::{WakeList, WakeSignal},
-};
 use std::{
     ops::{Deref, Range},
     rc::Rc,
 };
+
+use crate::aborted::Aborted;
+use crate::clock::{MonotonicMs, WallClockMs};
+use crate::config::LogConfig;
+use crate::journal::Durability;
+use crate::partition::aside::Aside;
+use crate::partition::backlog::Backlog;
+use crate::partition::damage::Damage;
+use crate::partition::index::{IndexedBatch, SegmentIndex};
+use crate::partition::large_batch::{Bypass, LargeBatchEnd, LargeBatches};
+use crate::partition::leader_epoch::LeaderEpochCache;
+use crate::partition::producer_state::{
+    BatchKind, EarlierProducers, ProducerBatch, ProducerEntry, ProducerStates,
+};
+use crate::partition::segment::SegmentMeta;
+use crate::partition::tail::{Tail, TailBatch};
+use crate::partition::transactions::Transactions;
+use crate::partition::unsynced::Unsynced;
+use crate::planted::PlantedBug;
+use crate::store::checkpoint::PartitionCheckpoint;
+use crate::store::config::HighWatermarkMode;
+use crate::types::{LeaderEpoch, Offset, ProducerId};
+use crate::wake::{WakeList, WakeSignal};
 
 /// The offsets of a log, all at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

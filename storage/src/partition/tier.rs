@@ -13,8 +13,9 @@ use super::retention::{RetentionDecision, RetentionFacts, decide};
 use super::segment::SegmentMeta;
 use super::state::LogFields;
 use crate::disk::Disk;
+use crate::partition::Seed;
 use crate::planted::PlantedBug;
-use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError, Seed};
+use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError};
 use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardStore, StorageError};
 
 /// See the module.

@@ -7,15 +7,13 @@
 //! Where a transaction begins or ends at or above the high watermark, the producer's state of before is kept until the high watermark has passed: a truncation
 //! may have to put it back.
 
-use crate::{
-    partition::{
-        aborted::Aborted,
-        producer_state::{BatchKind, ProducerBatch, ProducerEntry, ProducerStates},
-    },
-    types::{Offset, ProducerId},
-};
-use protocol::records::EndTxnMarker;
 use std::collections::{BTreeMap, VecDeque};
+
+use protocol::records::EndTxnMarker;
+
+use crate::aborted::Aborted;
+use crate::partition::producer_state::{BatchKind, ProducerBatch, ProducerEntry, ProducerStates};
+use crate::types::{Offset, ProducerId};
 
 /// The version of the protocol since which each transaction has its own epoch (KIP-890).
 pub(crate) const EPOCH_PER_TRANSACTION: i16 = 2;

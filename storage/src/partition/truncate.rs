@@ -5,30 +5,25 @@
 //! which commit the journal has nothing to add, so that nothing comes back from there. When the files are cut, a second checkpoint takes the first remark
 //! back, and only then anything is appended again. This happens after elections and costs some syncs.
 
-use crate::{
-    disk::{Disk, DiskFile},
-    error::StorageError,
-    partition::{
-        aside::FormerLog,
-        directory::{copy_segment, remove_index, remove_segment},
-        error::ReadError,
-        leader_epoch::LeaderEpochCache,
-        log::LogInner,
-        producer_state::{ProducerBatch, ProducerStates},
-        recover::LogFault,
-        scan::{ScanEnd, scan_batches},
-        segment::SegmentMeta,
-        transactions::{Transactions, Undo},
-    },
-    planted::PlantedBug,
-    remote::Seed,
-    store::{
-        ShardStore,
-        checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder},
-    },
-    types::{Offset, ProducerId, TopicIdPartition},
-};
 use std::{collections::VecDeque, ops::ControlFlow, rc::Rc};
+
+use crate::disk::{Disk, DiskFile};
+use crate::error::StorageError;
+use crate::partition::Seed;
+use crate::partition::aside::FormerLog;
+use crate::partition::directory::{copy_segment, remove_index, remove_segment};
+use crate::partition::error::ReadError;
+use crate::partition::leader_epoch::LeaderEpochCache;
+use crate::partition::log::LogInner;
+use crate::partition::producer_state::{ProducerBatch, ProducerStates};
+use crate::partition::recover::LogFault;
+use crate::partition::scan::{ScanEnd, scan_batches};
+use crate::partition::segment::SegmentMeta;
+use crate::partition::transactions::{Transactions, Undo};
+use crate::planted::PlantedBug;
+use crate::store::ShardStore;
+use crate::store::checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder};
+use crate::types::{Offset, ProducerId, TopicIdPartition};
 
 /// Where a log is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,11 +3,9 @@
 //! They matter with [`Durability::Write`] alone; otherwise everything is synced before it is acknowledged. A sync is the journal's, so it covers all
 //! partitions of the shard: one topic's demand is every topic's gain.
 
-use crate::{
-    clock::{MonotonicMs, WallClockMs},
-    journal::Durability,
-    partition::config::LogConfig,
-};
+use crate::clock::{MonotonicMs, WallClockMs};
+use crate::config::LogConfig;
+use crate::journal::Durability;
 
 /// What of one log may not be synced yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

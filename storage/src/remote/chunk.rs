@@ -8,7 +8,7 @@ use protocol::records::{BatchError, iter_batches};
 
 use super::codec::Document;
 use super::{Extent, ObjectId};
-use crate::partition::aborted::Aborted;
+use crate::aborted::Aborted;
 use crate::{LeaderEpoch, Offset, wire_struct};
 
 /// Limits the size of a footer.

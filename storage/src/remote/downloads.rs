@@ -19,7 +19,7 @@ use super::chunk::{Block, Footer};
 use super::codec::{Document, FormatError};
 use super::manifest::from;
 use super::{Bucket, Extent, Manifest, ObjectId, Page, RemoteError};
-use crate::partition::aborted::Aborted;
+use crate::aborted::Aborted;
 use crate::{Offset, ReadOutcome, TopicIdPartition};
 
 const REQUEST_BYTES_MIN: usize = 1 << 20;
@@ -390,7 +390,7 @@ impl Reader {
     pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<Aborted>> {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return None };
         let mut found = Vec::new();
-        crate::partition::aborted::gather(&footer.aborted, offsets.start, offsets.end, &mut found);
+        crate::aborted::gather(&footer.aborted, offsets.start, offsets.end, &mut found);
         (offsets.end <= footer.blocks.last()?.end).then_some(found)
     }
 }

@@ -6,9 +6,7 @@
 //! | [`codec`] | the encoding that all formats share |
 //! | `manifest` | which objects hold which offsets of a partition |
 //! | `chunk` | an object with batches, and its footer |
-//! | `seed` | what a new replica needs to know about the records that it does not copy |
 //! | `downloads`, `cache` | reads that never wait, read-ahead, and their memory |
-//! | `compaction` | rewriting the chunks of a compacted log |
 //! | `point`, `pack`, `archive` | restore points, their records that are in no chunk, and reading both |
 //! | `owners` | which cluster may delete |
 //! | `inventory`, `markers` | which objects of a partition are damaged or unlisted |
@@ -21,7 +19,6 @@ mod bucket;
 mod cache;
 mod chunk;
 pub mod codec;
-mod compaction;
 mod downloads;
 mod inventory;
 mod manifest;
@@ -30,7 +27,6 @@ mod owners;
 mod pack;
 mod point;
 mod rebuild;
-mod seed;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -41,7 +37,7 @@ pub use bucket::{
     generations_directory, rereading,
 };
 pub use chunk::ChunkBuilder;
-pub use compaction::{Compactor, Rewrite, due_for_compaction};
+pub(crate) use chunk::Footer;
 pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
 pub use inventory::{Inventory, Objects, RemoteDamage};
@@ -51,5 +47,4 @@ pub use owners::{ClusterInfo, backups};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
 pub use point::{Discarded, Point, PointId, Points};
 pub use rebuild::{FoundChunk, Identified, cover};
-pub use seed::Seed;
 pub use transactions::{OpenTransaction, Transactions};

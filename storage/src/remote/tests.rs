@@ -6,6 +6,7 @@ use super::cache::Cache;
 use super::chunk::Footer;
 use super::codec::{Document, FormatError, Wire};
 use super::*;
+use crate::partition::Seed;
 use crate::{LeaderEpoch, LogConfig, Offset};
 
 /// Five chunks of 10 records and 100 bytes, one second apart. The first three are in a page.

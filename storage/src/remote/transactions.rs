@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::records::{BatchView, EndTxnMarker};
 
 use super::{ChunkBuilder, Extent};
-use crate::partition::aborted::Aborted;
+use crate::aborted::Aborted;
 use crate::{Offset, ProducerId};
 
 /// A transaction without a marker so far.

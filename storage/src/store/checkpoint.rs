@@ -21,23 +21,21 @@
 mod integrity;
 mod transactions;
 
-pub(crate) use integrity::Integrity;
-
-use crate::{
-    partition::{
-        aborted::Aborted,
-        leader_epoch::EpochEntry,
-        producer_state::{BATCHES_REMEMBERED, ProducerEntry, RememberedBatch},
-        segment::SegmentMeta,
-        state::LogFields,
-        transactions::{Transactions, Undo},
-    },
-    planted::PlantedBug,
-    types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition},
-};
-use ahash::AHashMap;
 use std::collections::VecDeque;
+
+use ahash::AHashMap;
 use uuid::Uuid;
+
+use crate::aborted::Aborted;
+use crate::partition::leader_epoch::EpochEntry;
+use crate::partition::producer_state::{BATCHES_REMEMBERED, ProducerEntry, RememberedBatch};
+use crate::partition::segment::SegmentMeta;
+use crate::partition::state::LogFields;
+use crate::partition::transactions::{Transactions, Undo};
+use crate::planted::PlantedBug;
+use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
+
+pub(crate) use integrity::Integrity;
 
 const KIND_ENTRIES: u8 = 1;
 const KIND_CLEAN: u8 = 2;

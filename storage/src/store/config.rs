@@ -1,15 +1,15 @@
 //! What a store is opened with, and what it tells about its opening.
 
-use crate::{
-    clock::WallClockMs,
-    data_dir::FormatVersion,
-    journal::{Durability, JournalConfig},
-    partition::config::LogConfig,
-    store::{Device, JournalBypass},
-    types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
-};
 use std::{path::PathBuf, rc::Rc, sync::Arc};
+
 use uuid::Uuid;
+
+use crate::clock::WallClockMs;
+use crate::config::LogConfig;
+use crate::data_dir::FormatVersion;
+use crate::journal::{Durability, JournalConfig};
+use crate::store::{Device, JournalBypass};
+use crate::types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
 /// The metadata's view of a partition that the disk holds data of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,14 +3,15 @@
 //! More open files gain nothing: with 10,000 partitions a round of the flusher waits for its writes, not for files to
 //! be opened.
 
-use crate::{
-    disk::{Disk, DiskResult, OpenMode},
-    partition::{aborted::Aborted, index::SegmentIndex},
-    store::cache::LogIndex,
-    types::Offset,
-};
-use ahash::AHashMap;
 use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc};
+
+use ahash::AHashMap;
+
+use crate::aborted::Aborted;
+use crate::disk::{Disk, DiskResult, OpenMode};
+use crate::partition::index::SegmentIndex;
+use crate::store::cache::LogIndex;
+use crate::types::Offset;
 
 /// A segment's file: log, base offset, revision. A file that was opened before compaction put another in its place is not taken for that.
 pub(crate) type SegmentKey = (LogIndex, Offset, u64);

@@ -1,39 +1,37 @@
 //! [`ShardStore`]: opening, the table of partitions, and the end.
 
-use crate::{
-    clock::{MonotonicMs, ProvenWallClockMs},
-    data_dir::FormatVersion,
-    disk::Disk,
-    error::{JournalError, StorageError},
-    journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan},
-    partition::{
-        config::LogConfig,
-        directory::{remove_directory, write_file},
-        log::{LogInner, PartitionLog, directory_name},
-        read_cold,
-        recover::{Evidence, LogFault},
-        state::Availability,
-    },
-    store::{
-        checkpoint::Checkpoints,
-        checkpoint_log::{self, CheckpointLog},
-        config::{CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus},
-        flusher, large_batches,
-        layout::Layout,
-        recovery::{
-            JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs,
-            recover_without_journal, release,
-        },
-        shared::Shared,
-    },
-    types::{LeaderEpoch, Offset, TopicIdPartition},
-};
+use std::{cell::RefCell, rc::Rc};
+
 use futures::{
     FutureExt,
     future::{LocalBoxFuture, try_join},
 };
-use std::{cell::RefCell, rc::Rc};
 use uuid::Uuid;
+
+use crate::clock::{MonotonicMs, ProvenWallClockMs};
+use crate::config::LogConfig;
+use crate::data_dir::FormatVersion;
+use crate::disk::Disk;
+use crate::error::{JournalError, StorageError};
+use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, Scan};
+use crate::partition::directory::{remove_directory, write_file};
+use crate::partition::log::{LogInner, PartitionLog, directory_name};
+use crate::partition::read_cold;
+use crate::partition::recover::{Evidence, LogFault};
+use crate::partition::state::Availability;
+use crate::store::checkpoint::Checkpoints;
+use crate::store::checkpoint_log::{self, CheckpointLog};
+use crate::store::config::{
+    CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
+};
+use crate::store::layout::Layout;
+use crate::store::recovery::{
+    JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, recover_without_journal,
+    release,
+};
+use crate::store::shared::Shared;
+use crate::store::{flusher, large_batches};
+use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
 
 /// The data of one shard: its journal and the logs of its partitions. Belongs to one executor. Dropping it without
 /// [`shutdown`](ShardStore::shutdown) is like a crash: nothing acknowledged is lost, the next start takes longer.

@@ -9,12 +9,13 @@ use protocol::ErrorCode;
 use protocol::compression::{Compression, DecompressionLimit};
 use protocol::records::{self, BatchError, BatchView, Origin, RecordError, ValidatedBatch, ValidationLimits};
 use protocol::wire::Few;
-use storage::partition::config::{TimestampType, TopicCompression};
+use storage::config::{TimestampType, TopicCompression};
 use storage::{AppendContext, LeaderEpoch, LogConfig, TopicIdPartition, WallClockMs};
 
 use crate::data::append_queue::AppendQueue;
 use crate::data::host::AppendHost;
 use crate::data::led_log::{Appended, Awaited, LedLog, NotAcknowledged};
+use crate::rejections::AppendFailure;
 
 /// Most bytes that the records of one compressed batch may come to.
 pub const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
@@ -69,29 +70,6 @@ pub struct AppendSuccess {
     pub log_append_time_ms: i64,
     /// First offset of the log.
     pub log_start_offset: i64,
-}
-
-/// Why a batch was refused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AppendFailure {
-    /// For programs.
-    pub code: ErrorCode,
-    /// For people.
-    pub message: Option<String>,
-    /// The records that are to blame (KIP-467).
-    pub record_errors: Vec<RecordError>,
-}
-
-impl AppendFailure {
-    /// A failure without further details.
-    pub fn new(code: ErrorCode) -> Self {
-        Self { code, message: None, record_errors: Vec::new() }
-    }
-
-    /// A failure with an explanation.
-    pub fn explained(code: ErrorCode, message: impl ToString) -> Self {
-        Self { message: Some(message.to_string()), ..Self::new(code) }
-    }
 }
 
 impl From<BatchError> for AppendFailure {

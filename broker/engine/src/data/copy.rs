@@ -12,10 +12,11 @@ use protocol::ErrorCode;
 use protocol::records::{self, BatchView, Depth, Origin, ValidationLimits, iter_batches};
 use storage::{AppendContext, LeaderEpoch, Offset, TopicIdPartition};
 
-use super::append::{AppendFailure, refusal_code};
+use super::append::refusal_code;
 use super::append_queue::AppendQueue;
 use super::host::AppendHost;
 use super::led_log::{Appended, LedLog};
+use crate::rejections::AppendFailure;
 
 /// What is to be copied to one partition.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use coord::types::BrokerId;
 use storage::TopicIdPartition;
 
 use super::append_queue::AppendQueue;
-use super::rejections::Rejections;
 use crate::metrics::ShardMetrics;
 use crate::node::BrokerInfo;
+use crate::rejections::Rejections;
 use crate::replication::Host;
 
 /// A shard to whose logs producers, or coordinators, append.

@@ -4,7 +4,6 @@
 //! - [`partitions`]: from what a client names to the log that has it;
 //! - `led_log`: a log that this broker leads: append, then wait until that is acknowledged;
 //! - [`append`]: the appends of one produce request; [`append_queue`]: appends that wait for room;
-//! - [`rejections`]: keeps a producer's pipelined batches behind a rejected one;
 //! - [`copy`]: batches of another cluster, which keep their offsets;
 //! - [`read`]: the reads of one fetch request, and the wait for more; [`sessions`]: fetch sessions (KIP-227);
 //! - [`conversion`]: records from and to the formats of clients before Kafka 0.11.
@@ -21,5 +20,4 @@ pub mod host;
 pub(crate) mod led_log;
 pub mod partitions;
 pub mod read;
-pub mod rejections;
 pub mod sessions;

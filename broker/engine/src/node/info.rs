@@ -16,8 +16,8 @@ use storage::store::Device;
 
 use super::share_sessions::ShareSessions;
 use super::{Budgets, DataDirs};
-use crate::data::rejections::Rejections;
 use crate::metrics::history::History;
+use crate::rejections::Rejections;
 
 /// With less the cache of a shard cannot hold what is on its way to the disk.
 pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;

@@ -3,8 +3,9 @@
 
 use std::rc::Rc;
 
+use storage::cleaner::{Compactor, Rewrite, due_for_compaction};
 use storage::partition::cleaner::{CleanerConfig, CleanerHost};
-use storage::remote::{ChunkBuilder, Compactor, Extent, Rewrite, due_for_compaction};
+use storage::remote::{ChunkBuilder, Extent};
 use storage::{Offset, ProvenWallClockMs};
 
 use super::output::Output;

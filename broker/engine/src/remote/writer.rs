@@ -7,8 +7,8 @@ use std::rc::Rc;
 use coord::remote::Command;
 use protocol::ErrorCode;
 use storage::disk::Disk;
-
-use storage::remote::{Manifest, ObjectId, Seed};
+use storage::partition::Seed;
+use storage::remote::{Manifest, ObjectId};
 use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog};
 use tokio::sync::Mutex;
 

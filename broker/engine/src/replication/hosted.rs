@@ -50,7 +50,7 @@ pub(super) struct Arrived {
     pub append: Append,
     pub consumers_from: Offset,
     pub batches: Bytes,
-    pub seed: Option<Box<storage::remote::Seed>>,
+    pub seed: Option<Box<storage::partition::Seed>>,
     /// Dropped when the message has been taken: its frame has room for another then.
     pub _frame: Rc<oneshot::Sender<()>>,
 }

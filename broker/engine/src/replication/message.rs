@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! appends    kind u8 (= 1) | partitions u32 | for each: head | all batches, in the order of the partitions | seeds
-//! seed       index of its partition u32 | length u32 | storage::remote::Seed      only for tiered topics, which need format version 2
+//! seed       index of its partition u32 | length u32 | storage::partition::Seed      only for tiered topics, which need format version 2
 //! head       topic id 16 | partition i32 | leader epoch i32 | round u32 | previous end i64 | previous epoch i32 | high watermark i64
 //!            | log start i64 | log end i64 | first offset for consumers i64 | bytes of batches u32
 //! replies    kind u8 (= 2) | stored bytes u64 | partitions u32 | for each: topic id 16 | partition i32 | broker epoch i64 | leader epoch i32 | body
@@ -18,7 +18,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::replica::{Append, Reply, ReplyBody};
 use protocol::wire::Few;
-use storage::remote::Seed;
+use storage::partition::Seed;
 use storage::remote::codec::Document;
 use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;

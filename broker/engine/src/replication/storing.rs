@@ -245,7 +245,7 @@ async fn cut_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
 async fn cut_durably<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
-    restart: Option<(Offset, storage::remote::Seed)>,
+    restart: Option<(Offset, storage::partition::Seed)>,
     truncate_to: Option<Offset>,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {

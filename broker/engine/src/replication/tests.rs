@@ -37,7 +37,7 @@ use super::message::{PartitionReply, Replies, decode_appends, decode_replies, en
 use super::throttle::Ends;
 use super::{FrameSizes, Host, LeadError, Replicas, Route, replicas, storing};
 use crate::data::append_queue::AppendQueue;
-use crate::data::rejections::Rejections;
+use crate::rejections::Rejections;
 
 mod append_queue;
 mod aside;

@@ -9,7 +9,7 @@ use coord::share::config::ShareConfig;
 use coord::share::state::Cause;
 use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
-use storage::partition::ReadOutcome;
+use storage::ReadOutcome;
 
 use crate::data::append::DECOMPRESSED_BATCH_MAX;
 

@@ -13,8 +13,8 @@ use coord::share::partition::{Acquired, Batch, Demand, SharePartition};
 use protocol::ErrorCode;
 use protocol::records::iter_batches;
 use protocol::wire::Few;
-use storage::partition::{AbortedTransaction, ReadOutcome};
-use storage::{Offset, ReadError, TopicIdPartition, WakeSignal};
+use storage::partition::AbortedTransaction;
+use storage::{Offset, ReadError, ReadOutcome, TopicIdPartition, WakeSignal};
 
 use super::ShareHost;
 use super::queue::Queue;

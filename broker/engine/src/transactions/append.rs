@@ -12,7 +12,8 @@ use storage::{ProducerId, TopicIdPartition};
 
 use super::admission::{self, Membership, NotAdmitted};
 use super::host::TransactionHost;
-use crate::data::append::{self, AppendFailure, AppendResult, AppendRules, PartitionAppend};
+use crate::data::append::{self, AppendResult, AppendRules, PartitionAppend};
+use crate::rejections::AppendFailure;
 
 /// Who sends transactional batches.
 #[derive(Debug, Clone)]

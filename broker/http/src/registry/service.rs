@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_engine::data::append::AppendFailure;
+use broker_engine::rejections::AppendFailure;
 use broker_server::shard::http::{RegistryCall, RegistryJob, RegistryJobs};
 use futures::FutureExt;
 use hyper::header;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker_engine::data::append::{AppendFailure, DECOMPRESSED_BATCH_MAX};
+use broker_engine::data::append::DECOMPRESSED_BATCH_MAX;
+use broker_engine::rejections::AppendFailure;
 use broker_server::shard::http::BatchCheck;
 use coord::config::SubjectStrategy;
 use protocol::ErrorCode;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use broker_engine::data::append::AppendFailure;
+use broker_engine::rejections::AppendFailure;
 use broker_engine::schemas::SchemaLeader;
 use broker_runtime::RecentMap;
 use bytes::Bytes;

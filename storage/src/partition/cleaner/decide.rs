@@ -1,10 +1,11 @@
 //! Which log is to be cleaned, how far, and which segments become one. Pure (`LogCleanerManager`, `Cleaner`).
 
-use crate::{
-    partition::{config::LogConfig, index::OFFSET_ENTRY_BYTES, segment::SegmentMeta},
-    types::Offset,
-};
 use std::ops::Range;
+
+use crate::config::LogConfig;
+use crate::partition::index::OFFSET_ENTRY_BYTES;
+use crate::partition::segment::SegmentMeta;
+use crate::types::Offset;
 
 /// What is known of a log whose policy is to compact.
 #[derive(Debug, Clone, Copy)]

@@ -18,6 +18,7 @@
 //! | `pieces` | whole batches of a segment, piece by piece |
 //! | `output` | writing a cleaned segment |
 //! | `pass` | one pass over one log |
+//! | `remote` | rewriting the chunks of a tiered log |
 //! | `swap` | how new segments take the place of old ones, also after a crash |
 
 pub mod decide;
@@ -28,6 +29,7 @@ pub mod outcomes;
 mod output;
 mod pass;
 mod pieces;
+mod remote;
 pub(crate) mod swap;
 
 pub use filter::CleanStats;
@@ -36,3 +38,4 @@ pub use offset_map::OffsetMap;
 pub(crate) use output::Output;
 pub use pass::CleanReport;
 pub(crate) use pass::{clean, is_of_this_log};
+pub use remote::{Compactor, Rewrite, due_for_compaction};

@@ -7,9 +7,12 @@
 //! marker a delete horizon, as tombstones get one, so that readers who are amid the transaction still hear of its end; a pass behind the horizon removes it
 //! (KIP-534, `CleanedTransactionMetadata`).
 
-use crate::{partition::aborted::Aborted, planted::Planted, types::Offset};
 use ahash::{AHashMap, AHashSet};
 use protocol::records::{BatchView, EndTxnMarker};
+
+use crate::aborted::Aborted;
+use crate::planted::Planted;
+use crate::types::Offset;
 
 /// The aborted transactions of what is cleaned.
 #[derive(Debug, Default)]

@@ -1,5 +1,15 @@
 //! One pass over one log: which one, both halves, and what is remembered of it.
 
+use std::{cell::RefCell, rc::Rc, sync::Arc};
+
+use futures::{
+    SinkExt, StreamExt,
+    channel::mpsc,
+    future::{try_join, try_join3},
+};
+use protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use zerocopy::FromBytes;
+
 use super::{
     decide::{Cleanable, Growing, LogFacts, assess, dirty_segments, fits, must_roll},
     filter::{BadBatch, CleanStats, FilterRules, Filtered, LastOfProducer, ReadPiece, filter_all, note_all},
@@ -10,32 +20,18 @@ use super::{
     pieces::{Piece, Pieces},
     swap::{NewSegment, cleaned_name},
 };
-use crate::{
-    disk::{Disk, DiskFile, OpenMode},
-    error::StorageError,
-    partition::{
-        aborted::Aborted,
-        config::LogConfig,
-        error::ReadError,
-        log::{LogInner, PartitionLog},
-        segment::SegmentMeta,
-        state::LogState,
-    },
-    store::{
-        ShardStore,
-        flusher::checkpoint_logs,
-        shared::{Shared, add},
-    },
-    types::{Offset, TopicIdPartition},
-};
-use futures::{
-    SinkExt, StreamExt,
-    channel::mpsc,
-    future::{try_join, try_join3},
-};
-use protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
-use std::{cell::RefCell, rc::Rc, sync::Arc};
-use zerocopy::FromBytes;
+use crate::aborted::Aborted;
+use crate::config::LogConfig;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::StorageError;
+use crate::partition::error::ReadError;
+use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::segment::SegmentMeta;
+use crate::partition::state::LogState;
+use crate::store::ShardStore;
+use crate::store::flusher::checkpoint_logs;
+use crate::store::shared::{Shared, add};
+use crate::types::{Offset, TopicIdPartition};
 
 /// Pieces that are read before anybody computes on them, and that are computed before they are written: the disk and the processor work at the same
 /// time, and a thread of idle priority that had to wait for a processor finds more to do.

@@ -12,24 +12,22 @@
 //! which go; or the new segment alone. A segment of which nothing is left does not get its name in step 4 but goes too, unless it is
 //! the log's first, whose name says where the log begins.
 
-use crate::{
-    disk::{DELETED_ENDING, Disk, DiskFile, OpenMode},
-    error::StorageError,
-    partition::{
-        aborted::{self, Aborted},
-        directory::{remove_segment, write_file},
-        index::SegmentIndex,
-        log::LogInner,
-        repair::RepairOutcome,
-        segment::{SegmentMeta, file_name, parse_file_name},
-    },
-    store::ShardStore,
-    types::Offset,
-};
 use std::{
     path::{Path, PathBuf},
     rc::Rc,
 };
+
+use crate::aborted::Aborted;
+use crate::disk::{DELETED_ENDING, Disk, DiskFile, OpenMode};
+use crate::error::StorageError;
+use crate::partition::aborted;
+use crate::partition::directory::{remove_segment, write_file};
+use crate::partition::index::SegmentIndex;
+use crate::partition::log::LogInner;
+use crate::partition::repair::RepairOutcome;
+use crate::partition::segment::{SegmentMeta, file_name, parse_file_name};
+use crate::store::ShardStore;
+use crate::types::Offset;
 
 const CLEANED_SUFFIX: &str = "log.cleaned";
 const SWAP_SUFFIX: &str = "swap";

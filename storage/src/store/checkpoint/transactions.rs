@@ -9,10 +9,10 @@
 //! Only those producers are listed of which there is more to be said than what `producer` says.
 
 use super::{PartitionCheckpoint, Reader, Unreadable, put_producer};
-use crate::{
-    partition::{aborted::Aborted, producer_state::ProducerEntry, transactions::Undo},
-    types::{Offset, ProducerId},
-};
+use crate::aborted::Aborted;
+use crate::partition::producer_state::ProducerEntry;
+use crate::partition::transactions::Undo;
+use crate::types::{Offset, ProducerId};
 
 const NONE: i64 = -1;
 

@@ -6,7 +6,7 @@ use broker_engine::coordinators::hosted::{Coordinators, Partition, PartitionStat
 use broker_engine::coordinators::{CoordinatorHost, LoadReport};
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::AppendHost;
-use broker_engine::data::rejections::Rejections;
+use broker_engine::rejections::Rejections;
 use broker_runtime::placement::ShardId;
 use coord::coordinator::Coordinator;
 use coord::group::{GroupConfig, GroupCoordinator, GroupRecord, Now, Output};

@@ -9,7 +9,7 @@ use broker_engine::replication::Host;
 use coord::coordinator::{Now, OutputOf};
 use coord::remote::{Catalog, CatalogRecord};
 use protocol::ErrorCode;
-use storage::partition::Tiering;
+use storage::config::Tiering;
 use storage::partition::cleaner::CleanerConfig;
 use storage::{LogConfig, PartitionLog, ReadError};
 

@@ -18,9 +18,8 @@ use futures::{StreamExt, stream};
 use protocol::records::{
     BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
 };
-use storage::remote::{
-    Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs, Seed,
-};
+use storage::partition::Seed;
+use storage::remote::{Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::cuts::is_saved_whole;

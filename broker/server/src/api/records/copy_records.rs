@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use broker_engine::data::append::AppendFailure;
 use broker_engine::data::copy::{self, CopyOutcome, PartitionCopy};
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use broker_engine::rejections::AppendFailure;
 use coord::config::MIGRATION_SOURCE;
 use coord::security::Operation;
 use coord::security::quotas::QuotaKey;

@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
-use broker_engine::data::append::{AppendFailure, AppendResult};
+use broker_engine::data::append::AppendResult;
 use broker_engine::data::conversion::{self, Produced};
 use broker_engine::data::partitions::TopicName;
+use broker_engine::rejections::AppendFailure;
 use coord::config::conversion_config;
 use coord::security::Operation;
 use protocol::message_set::Magic;

@@ -12,8 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_engine::data::append::{AppendFailure, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::data::append::{AppendResult, AppendRules, PartitionAppend};
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use broker_engine::rejections::AppendFailure;
 use broker_engine::transactions::append::TransactionalClient;
 use broker_runtime::clock::monotonic_ms;
 use broker_runtime::placement::ShardId;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::data::append::{self, AppendFailure, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::data::append::{self, AppendResult, AppendRules, PartitionAppend};
+use broker_engine::rejections::AppendFailure;
 use broker_engine::transactions::append::{self as transactional, TransactionalClient};
 use broker_runtime::clock::monotonic_ms;
 use coord::config::SchemaValidation;

@@ -1,11 +1,14 @@
 //! What stays of batches, by their bytes.
 
-use super::*;
-use crate::{partition::aborted::Aborted, planted::Planted, types::ProducerId};
 use protocol::{
     compression::Compression,
     records::{BatchOptions, EndTxnMarker, assign, end_txn_marker, iter_batches},
 };
+
+use super::*;
+use crate::aborted::Aborted;
+use crate::planted::Planted;
+use crate::types::ProducerId;
 
 const NOW: i64 = 1_000_000;
 const DAY: i64 = 86_400_000;

@@ -15,10 +15,31 @@ use std::sync::{Mutex, MutexGuard};
 
 use ahash::{AHashMap, RandomState};
 use protocol::ErrorCode;
-use protocol::records::{BatchView, sequence_after};
+use protocol::records::{BatchView, RecordError, sequence_after};
 use storage::MonotonicMs;
 
-use super::append::AppendFailure;
+/// Why a batch was refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppendFailure {
+    /// For programs.
+    pub code: ErrorCode,
+    /// For people.
+    pub message: Option<String>,
+    /// The records that are to blame (KIP-467).
+    pub record_errors: Vec<RecordError>,
+}
+
+impl AppendFailure {
+    /// A failure without further details.
+    pub fn new(code: ErrorCode) -> Self {
+        Self { code, message: None, record_errors: Vec::new() }
+    }
+
+    /// A failure with an explanation.
+    pub fn explained(code: ErrorCode, message: impl ToString) -> Self {
+        Self { message: Some(message.to_string()), ..Self::new(code) }
+    }
+}
 
 /// About 1 MiB. When a stripe is full, it keeps the newer half.
 const ENTRIES_MAX: usize = 28_000;

@@ -10,13 +10,12 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use protocol::records::iter_batches;
 
-use super::chunk::Footer;
-use super::codec::FormatError;
-use super::{ChunkBuilder, Downloads, Extent, Manifest, RemoteError};
-use crate::partition::aborted::Aborted;
+use crate::aborted::Aborted;
 use crate::partition::cleaner::filter::{BadBatch, FilterRules, filter, note_keys};
 use crate::partition::cleaner::outcomes::{Outcomes, Progress};
 use crate::partition::cleaner::{CleanerConfig, CleanerHost, OffsetMap};
+use crate::remote::codec::FormatError;
+use crate::remote::{ChunkBuilder, Downloads, Extent, Footer, Manifest, RemoteError};
 use crate::{LogConfig, Offset, TopicIdPartition};
 
 const REQUEST_BLOCKS: usize = 4;
@@ -64,7 +63,7 @@ pub struct Rewrite {
 
 impl<H: CleanerHost> Compactor<'_, H> {
     fn blocks(&self, footer: &Footer) -> impl Stream<Item = Result<Bytes, RemoteError>> + Unpin {
-        let load = async |blocks: &[super::chunk::Block]| {
+        let load = async |blocks: &[crate::remote::Block]| {
             self.host.pace(blocks.iter().map(|block| block.bytes as usize).sum()).await;
             stream::iter(self.downloads.load_blocks(self.id, footer.object, blocks).await)
         };
@@ -174,8 +173,8 @@ impl Rewrite {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::remote::codec::Document;
+    use crate::remote::*;
     use crate::{LeaderEpoch, ProducerId};
 
     #[test]

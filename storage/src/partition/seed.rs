@@ -3,9 +3,9 @@
 //! The leader derives a seed from its live state, so replication never needs the bucket. It omits what the replica will learn from the
 //! batches that it copies. No transaction is open in it: those that began below the tiered end have committed markers.
 
-use super::codec::{Document, Wire};
 use crate::partition::leader_epoch::EpochEntry;
 use crate::partition::producer_state::{ProducerEntry, ProducerStates, RememberedBatch};
+use crate::remote::codec::{Document, Wire};
 use crate::{Offset, wire_struct};
 
 /// See the module.
@@ -27,7 +27,7 @@ impl Document for Seed {
 
 impl Seed {
     /// For a log that has nothing but this manifest. It knows no producers.
-    pub fn at_end_of(manifest: &super::Manifest) -> Self {
+    pub fn at_end_of(manifest: &crate::remote::Manifest) -> Self {
         let epoch =
             manifest.last_epoch.map(|epoch| EpochEntry { epoch, start_offset: Offset(manifest.end.0 - 1) });
         Seed { epochs: epoch.into_iter().collect(), producers: Vec::new() }
