@@ -2,49 +2,51 @@
 
 use std::net::IpAddr;
 
-pub use protocol::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
+pub use protocol::acl::{
+    AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
+};
 
 use crate::error::CoordError;
 use crate::security::principal::{Principal, USER};
 use crate::security::subnet::Subnet;
 
-    /// Refuses what can never match anything, in Kafka's words.
-    ///
-    /// # Errors
-    /// INVALID_REQUEST.
-    pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
-        let invalid = |text: String| Err(CoordError::InvalidRequest(text));
-        if entry.resource_name.is_empty() {
-            return invalid("Invalid empty resource name".to_owned());
-        }
-        if entry.resource_type == ResourceType::Cluster && entry.resource_name != CLUSTER_NAME {
-            return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
-        }
-        if Principal::parse(entry: &AclBinding.principal).is_none() {
-            return invalid(format!(
-                "Could not parse principal from `{}` (expected TYPE:NAME, such as User:alice)",
-                entry.principal
-            ));
-        }
-        if entry.host != WILDCARD && Subnet::parse(entry: &AclBinding.host).is_none() {
-            // Kafka takes it and never matches it.
-            return invalid(format!(
-                "Invalid host `{}`: expected an IP address, a subnet such as 10.0.0.0/8, or * for all hosts",
-                entry.host
-            ));
-        }
-        Ok(())
+/// Refuses what can never match anything, in Kafka's words.
+///
+/// # Errors
+/// INVALID_REQUEST.
+pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
+    let invalid = |text: String| Err(CoordError::InvalidRequest(text));
+    if entry.resource_name.is_empty() {
+        return invalid("Invalid empty resource name".to_owned());
     }
+    if entry.resource_type == ResourceType::Cluster && entry.resource_name != CLUSTER_NAME {
+        return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
+    }
+    if Principal::parse(&entry.principal).is_none() {
+        return invalid(format!(
+            "Could not parse principal from `{}` (expected TYPE:NAME, such as User:alice)",
+            entry.principal
+        ));
+    }
+    if entry.host != WILDCARD && Subnet::parse(&entry.host).is_none() {
+        // Kafka takes it and never matches it.
+        return invalid(format!(
+            "Invalid host `{}`: expected an IP address, a subnet such as 10.0.0.0/8, or * for all hosts",
+            entry.host
+        ));
+    }
+    Ok(())
+}
 
-    /// Whether the entry is about this principal.
-    pub fn is_for(entry: &AclBinding, principal: &Principal) -> bool {
-        principal.is(entry: &AclBinding.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
-    }
+/// Whether the entry is about this principal.
+pub fn is_for(entry: &AclBinding, principal: &Principal) -> bool {
+    principal.is(&entry.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
+}
 
-    /// Whether the entry is about clients at this address. Addresses are compared, not their texts.
-    pub fn is_from(entry: &AclBinding, host: IpAddr) -> bool {
-        entry.host == WILDCARD || Subnet::parse(entry: &AclBinding.host).is_some_and(|subnet| subnet.contains(host))
-    }
+/// Whether the entry is about clients at this address. Addresses are compared, not their texts.
+pub fn is_from(entry: &AclBinding, host: IpAddr) -> bool {
+    entry.host == WILDCARD || Subnet::parse(&entry.host).is_some_and(|subnet| subnet.contains(host))
+}
 
 /// How a filter looks at patterns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
