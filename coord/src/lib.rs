@@ -1,52 +1,38 @@
 //! Decisions without I/O: what a cluster knows, and who may change it.
 //!
-//! | module | owns |
-//! |---|---|
-//! | [`config`] | tables of topic and broker configs: names, types, defaults, ranges, documentation; parsing and resolution |
-//! | [`metadata`] | the metadata image (brokers, topics, partitions, configs), its records, and the functions that decide on changes |
-//! | [`quorum`] | the metadata quorum: one node's side of the Raft group that agrees on the metadata log |
-//! | [`recovery`] | rebuilding the quorum from one node's log after a majority is lost |
-//! | [`health`] | what counts as a problem of a cluster or a node |
-//! | [`replica`] | the replication of one partition: leader and follower, without the log and without the network |
-//! | [`coordinator`] | what a coordinator is to whoever hosts it: groups are the first of them |
-//! | [`group`] | the group coordinator: consumer groups, classic and KIP-848, and committed offsets |
-//! | [`share`] | share partitions: locks, acknowledgements and retries of a queue's records |
-//! | [`transaction`] | the transaction coordinator: transactional ids, their transactions, and the markers that end them |
-//! | [`remote`] | the catalog of tiered storage, and the steps of restore points |
-//! | [`security`] | who may do what: access control lists, the authorizer's rules, users |
-//! | [`znode`] | ZooKeeper's tree of znodes, its sessions and watches |
-//! | [`client_metrics`] | which metrics a client is asked for, and which of its pushes are admitted |
-//! | [`timers`] | deadlines, ordered |
-//! | `reserve` | memory beyond a full pool, for the principals that did not fill it |
-//! | `pattern` | regular expressions of names |
-//! | [`planted`] | rules that tests of the tests can leave out |
-//! | [`types`] | identifiers that must not be swapped |
-//! | [`error`] | why a command was refused, with Kafka's error code for each reason |
+//! The large parts are crates of their own in this directory, which build in parallel, and are re-exported here.
+//!
+//! | module | crate | owns |
+//! |---|---|---|
+//! | [`config`], [`security`], [`coordinator`] and others | [`coord_base`] | what all of the following share |
+//! | [`quorum`] | `coord-quorum` | one node's side of the Raft group that agrees on the metadata log |
+//! | [`metadata`], [`health`] | `coord-metadata` | the metadata image, its records, and the functions that decide on changes |
+//! | [`replica`] | `coord-replica` | the replication of one partition, without the log and the network |
+//! | [`group`] | `coord-group` | the group coordinator: groups of all types, and committed offsets |
+//! | [`znode`] | `coord-znode` | ZooKeeper's tree of znodes, its sessions and watches |
+//! | [`transaction`] | | the transaction coordinator |
+//! | [`share`] | | share partitions: locks, acknowledgements and retries of a queue's records |
+//! | [`remote`] | | the catalog of tiered storage, and the steps of restore points |
+//! | [`recovery`] | | rebuilding the quorum from one node's log after a majority is lost |
+//! | [`client_metrics`] | | which metrics a client is asked for, and which of its pushes are admitted |
 //!
 //! Nothing here opens a socket or a file, reads a clock or draws a random number by itself: time and randomness are arguments, and
 //! every change has the same three steps. A function *decides* (reads the image, returns records and the reply to give once they are
 //! durable), the shell *records* them in the metadata log, and the image *replays* them. Loading after a restart is the last step alone.
 
 pub mod client_metrics;
-pub mod config;
-pub mod coordinator;
-pub mod error;
-pub mod group;
-pub mod health;
-pub mod metadata;
-pub mod pattern;
-pub mod quorum;
 pub mod recovery;
 pub mod remote;
-pub mod replica;
-mod reserve;
-pub mod security;
 pub mod share;
-pub mod timers;
 pub mod transaction;
-pub mod types;
-pub mod znode;
 
+use coord_base::reserve;
+pub use coord_base::{
+    CoordError, codec, config, coordinator, error, names, pattern, security, timers, types,
+};
+pub use coord_group as group;
+pub use coord_metadata::{self as metadata, health};
+pub use coord_quorum as quorum;
+pub use coord_replica as replica;
+pub use coord_znode as znode;
 pub use storage::planted;
-
-pub use error::CoordError;

@@ -6,6 +6,7 @@
 use storage::data_dir::FormatVersion;
 use uuid::{Builder, Version};
 
+use crate::metadata::decide::{EPOCH_JUMP, ID_JUMP};
 use crate::metadata::deletions::DELETIONS_MAX;
 use crate::metadata::{
     MetadataImage, MetadataRecord, PartitionImage, TopicImage, decode_entry, encode_entry,
@@ -17,9 +18,6 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// The bits of a log index above these count the recoveries.
 const INDEX_BITS: u32 = 40;
 const TERM_JUMP: u64 = 1 << 20;
-pub(crate) const EPOCH_JUMP: i32 = 1 << 16;
-/// Of producer ids and metadata offsets, from which broker epochs are taken.
-pub(crate) const ID_JUMP: i64 = 1 << 32;
 
 /// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered again in a lost entry.
 pub const RECOVERED_ID: Version = Version::Sha1;

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use coord::config::group::GroupConfig;
 use coord::coordinator::{Coordinator, CoordinatorRecord};
 use coord::group::classic::ClassicGroupState;
 use coord::group::{
-    Group, GroupConfig, GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken, RequestContext,
+    Group, GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken, RequestContext,
 };
 use proptest::prelude::*;
 use protocol::ErrorCode;

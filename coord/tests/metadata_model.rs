@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coord::CoordError;
 use coord::config::ConfigResourceType;
-use coord::group::GroupConfig;
+use coord::config::group::GroupConfig;
 use coord::metadata::decide::{
     AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, CreatePartitions, CreateTopicsOptions,
     NewTopic, RegisterBroker, TopicSelector, allocate_producer_ids, alter_configs, create_cluster,

@@ -5,8 +5,8 @@ use coord::metadata::decide::{
     CreatePartitions, CreateTopicsOptions, NewTopic, RegisterBroker, create_partitions, create_topics,
     register_broker,
 };
-use coord::metadata::names::GROUP_METADATA_TOPIC;
 use coord::metadata::{DecideContext, MetadataImage};
+use coord::names::GROUP_METADATA_TOPIC;
 use coord::types::BrokerId;
 use uuid::Uuid;
 

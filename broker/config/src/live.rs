@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use coord::config::broker::DYNAMIC_CONFIGS;
+use coord::config::group::bounded::{BOUNDED, Bounded};
 use coord::config::{ConfigResourceType, TopicDefaults};
-use coord::group::bounded::{BOUNDED, Bounded};
 use coord::metadata::MetadataImage;
 use coord::security::Rules;
 use coord::security::mapping::SubjectMapping;

@@ -1,7 +1,7 @@
 //! Share groups: sessions, several shards, restarts, dead letters, group configs and permissions.
 
 use coord::security::{Operation, ResourceType};
-use coord::share::partition::AckType::{self, Accept, Reject, Release};
+use coord::share::AckType::{self, Accept, Reject, Release};
 use protocol::messages::*;
 use protocol::records::{BatchBuilder, BatchOptions, RecordHeader, RecordIter, decompress, iter_batches};
 use protocol::{ErrorCode, Records};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twox_hash::XxHash32;
 
-use super::subscription::{ClientInstance, DEFAULT_INTERVAL_MS, Subscription};
+use crate::config::subscription::{ClientInstance, DEFAULT_INTERVAL_MS, Subscription};
 use crate::metadata::MetadataImage;
 
 const ALL_METRICS: &str = "*";

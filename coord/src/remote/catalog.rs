@@ -14,7 +14,7 @@ use storage::{MonotonicMs, TopicIdPartition};
 
 use super::{CatalogRecord, Command, Garbage, GarbageKey};
 use crate::coordinator::{Coordinator, Now, Output, OutputOf, ReplyToken};
-use crate::metadata::names::REMOTE_LOGS_TOPIC;
+use crate::names::REMOTE_LOGS_TOPIC;
 use crate::planted::{Planted, PlantedBug};
 
 /// The manifest after a command.

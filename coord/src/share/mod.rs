@@ -1,16 +1,21 @@
-//! Share partitions (KIP-932): the delivery state of one partition's records in one share group.
+//! One share partition on its leader.
 //!
-//! | module | owns |
-//! |---|---|
-//! | [`partition`] | locks, acknowledgements and retries, on the partition's leader |
-//! | [`state`] | the durable part, which the [group coordinator](crate::group::share) stores |
-//! | [`config`] | the group configs that apply |
-//! | [`ranges`] | a value for each offset |
+//! - `window`: the state of each record, its timers, and the changes that have yet to be stored;
+//! - `acquire`: which records a fetch gets;
+//! - `acknowledge`: what consumers say about them.
+//!
+//! Changes apply in memory at once and are stored by numbered writes. An acknowledgement is confirmed, a record redelivered and a dead letter written
+//! only after the write with that change is durable. A failed write is repeated, not rolled back.
 
-pub mod config;
-pub mod partition;
-pub mod ranges;
-pub mod state;
+mod acknowledge;
+mod acquire;
+#[cfg(test)]
+mod tests;
+mod window;
+
+pub use acknowledge::{AckType, Acknowledgements};
+pub use acquire::{Acquired, Batch, Demand};
+pub use window::{Event, HolderId, SharePartition};
 
 /// The feature that enables share groups (level 1) and dead letters (level 2).
 pub const SHARE_VERSION: &str = "share.version";

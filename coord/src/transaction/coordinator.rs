@@ -12,7 +12,7 @@ use super::limits::{Memory, MemoryShare, MemoryUsage, TRANSACTIONAL_ID_BYTES_MAX
 use super::record::TransactionRecord;
 use super::state::{Transaction, TransactionState};
 use crate::coordinator::{Coordinator, Now, ReplyToken, do_due};
-use crate::metadata::names::TRANSACTION_STATE_TOPIC;
+use crate::names::TRANSACTION_STATE_TOPIC;
 use crate::planted::PlantedBug;
 use crate::security::Principal;
 use crate::timers::Timers;

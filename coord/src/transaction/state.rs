@@ -3,15 +3,7 @@
 use storage::clock::WallClockMs;
 
 use super::api::Partitions;
-
-/// A producer id with its epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Producer {
-    /// The id.
-    pub id: i64,
-    /// The epoch: whoever has an older one is fenced.
-    pub epoch: i16,
-}
+pub use crate::coordinator::Producer;
 
 /// No producer id.
 pub const NO_PRODUCER_ID: i64 = -1;

@@ -3,7 +3,7 @@
 use broker_transport::cluster::Purpose;
 use bytes::Bytes;
 use coord::metadata::decide::NewTopic;
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::names::ZNODES_TOPIC;
 use coord::transaction::Producer;
 use coord::types::{BrokerId, LeaderEpoch};
 use coord::znode::Delivery;
@@ -389,8 +389,8 @@ pub fn is_internal(topic: &str) -> bool {
         OFFSETS_TOPIC,
         TRANSACTIONS_TOPIC,
         ZNODES_TOPIC,
-        coord::metadata::names::REMOTE_LOGS_TOPIC,
-        coord::metadata::names::SCHEMAS_TOPIC,
+        coord::names::REMOTE_LOGS_TOPIC,
+        coord::names::SCHEMAS_TOPIC,
     ]
     .contains(&topic)
 }

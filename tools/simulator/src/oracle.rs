@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use coord::metadata::names::ZNODES_TOPIC;
 use coord::metadata::{MetadataImage, MetadataRecord, decode_entry};
+use coord::names::ZNODES_TOPIC;
 use coord::quorum::{CommittedEntry, LogPosition};
 use coord::types::{BrokerId, LeaderEpoch};
 use storage::{AbortedTransaction, LogOffsets, Offset, PartitionId, TopicIdPartition};
@@ -230,10 +230,8 @@ impl Oracle {
         let is_at_local_start = self.is_tiered(id) && high_watermark <= content.start();
         let has_states =
             self.truth.topic_by_id(id.topic_id).is_some_and(|topic| *topic.name == *TRANSACTIONS_TOPIC);
-        let has_manifests = self
-            .truth
-            .topic(coord::metadata::names::REMOTE_LOGS_TOPIC)
-            .is_some_and(|topic| topic.id == id.topic_id);
+        let has_manifests =
+            self.truth.topic(coord::names::REMOTE_LOGS_TOPIC).is_some_and(|topic| topic.id == id.topic_id);
         let has_znodes = self.znodes_partition() == Some(id);
         let history = self.histories.entry(id).or_default();
         if is_compacted && history.cleaning.is_none() {

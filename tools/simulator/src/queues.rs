@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coord::share::partition::{AckType, Acquired};
+use coord::share::{AckType, Acquired};
 use protocol::records::{EndTxnMarker, RecordIter, decompress};
 use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 

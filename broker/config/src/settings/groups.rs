@@ -1,6 +1,6 @@
 //! The settings that give numeric group configs their defaults and ranges.
 
-use coord::group::bounded::{BOUNDED, Bounded, limit_setting};
+use coord::config::group::bounded::{BOUNDED, Bounded, limit_setting};
 
 use super::Config;
 use super::names::{find, normalised};

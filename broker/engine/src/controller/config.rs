@@ -7,7 +7,7 @@ use broker_config::{Config, HostPort, SecurityProtocol};
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::metadata::Endpoint;
 use coord::metadata::decide::InternalTopic;
-use coord::metadata::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
+use coord::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
 use coord::planted::Planted;
 use coord::security::UserLine;
 use coord::types::BrokerId;
@@ -156,8 +156,8 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
             Some(config.transaction_state_log_min_isr),
         ),
         topic(ZNODES_TOPIC, config.zookeeper_replication_factor, Some(2)),
-        topic(coord::metadata::names::REMOTE_LOGS_TOPIC, 3, Some(2)),
-        topic(coord::metadata::names::SCHEMAS_TOPIC, 3, Some(2)),
+        topic(coord::names::REMOTE_LOGS_TOPIC, 3, Some(2)),
+        topic(coord::names::SCHEMAS_TOPIC, 3, Some(2)),
     ]
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use broker_config::identity::Identity;
 use broker_transport::cluster::{BACKOFF_MAX, LinkError, Verdict};
 use coord::metadata::DecideContext;
-use coord::metadata::names::CLUSTER_METADATA_TOPIC;
+use coord::names::CLUSTER_METADATA_TOPIC;
 use coord::recovery::RECOVERED_ID;
 use coord::types::BrokerId;
 use futures::future::{Either, join_all, select};

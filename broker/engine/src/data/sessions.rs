@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ahash::AHashMap;
-use coord::metadata::names::MAX_NAME_LENGTH;
+use coord::names::MAX_NAME_LENGTH;
 use protocol::error::ErrorCode;
 use protocol::wire::Few;
 use storage::MonotonicMs;

@@ -131,8 +131,7 @@ fn tell_partition<H: MetadataHost>(
     let is_running = is_owner && host.directory_of(found).is_some() && !found.is_suspended(me);
     if let Some(log) = &log {
         log.set_sealed(!is_running);
-        let is_restoring =
-            image.restoring().is_some() && *topic.name != *coord::metadata::names::REMOTE_LOGS_TOPIC;
+        let is_restoring = image.restoring().is_some() && *topic.name != *coord::names::REMOTE_LOGS_TOPIC;
         log.set_leadership(
             (is_running && !is_restoring && found.leader == me).then_some(found.leader_epoch),
             found.last_unclean_epoch,

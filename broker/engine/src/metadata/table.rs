@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ahash::AHashMap;
-use coord::metadata::names::{TRANSACTION_STATE_TOPIC, is_internal};
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
+use coord::names::{TRANSACTION_STATE_TOPIC, is_internal};
 use futures::FutureExt;
 use storage::disk::Disk;
 use storage::store::{HighWatermarkMode, TopicStatus};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use ahash::AHashMap;
-use coord::share::partition::HolderId;
+use coord::share::HolderId;
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
 use tokio::sync::oneshot;

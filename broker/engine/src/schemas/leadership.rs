@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coord::metadata::names::SCHEMAS_TOPIC;
+use coord::names::SCHEMAS_TOPIC;
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::future::{select_ok, try_join_all};

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coord::metadata::names::SCHEMAS_TOPIC;
 use coord::metadata::{MetadataImage, TopicImage};
+use coord::names::SCHEMAS_TOPIC;
 use coord::planted::PlantedBug;
 use protocol::frame::decode_request_header;
 use protocol::messages::{OffsetForLeaderEpochRequest, SchemaLogRequest, SchemaLogResponse};

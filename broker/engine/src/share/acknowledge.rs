@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coord::planted::PlantedBug;
-use coord::share::partition::Acknowledgements;
+use coord::share::Acknowledgements;
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
 

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use coord::share::config::ShareConfig;
-use coord::share::state::Cause;
+use coord::config::group::share::ShareConfig;
+use coord::group::share::state::Cause;
 use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{self, BatchBuilder, BatchError, BatchOptions, Record, RecordHeader, RecordIter};
 use storage::ReadOutcome;

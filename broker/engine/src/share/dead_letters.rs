@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coord::config::group::share::{DEAD_LETTERS_ENABLED, ShareConfig};
+use coord::config::is_true;
+use coord::group::share::state::Cause;
 use coord::planted::PlantedBug;
-use coord::share::SHARE_VERSION;
-use coord::share::config::{DEAD_LETTERS_ENABLED, ShareConfig, is_true};
-use coord::share::partition::SharePartition;
-use coord::share::state::Cause;
+use coord::share::{SHARE_VERSION, SharePartition};
 use protocol::ErrorCode;
 use protocol::client::isolation::AbortedTransactions;
 use protocol::messages::fetch::AbortedTransaction;

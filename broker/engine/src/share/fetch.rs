@@ -9,7 +9,7 @@ use broker_runtime::budget::Permit;
 use bytes::Bytes;
 use coord::coordinator::Now;
 use coord::group::GroupCoordinator;
-use coord::share::partition::{Acquired, Batch, Demand, SharePartition};
+use coord::share::{Acquired, Batch, Demand, SharePartition};
 use protocol::ErrorCode;
 use protocol::records::iter_batches;
 use protocol::wire::Few;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coord::group::share::state::{ShareState, StateRequest};
 use coord::group::{GroupCoordinator, GroupReply};
-use coord::share::state::{ShareState, StateRequest};
 use coord::types::BrokerId;
 use protocol::frame::decode_request_header;
 use protocol::messages::share_log::ShareStateValue;

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
+use coord::config::group::share::ShareConfig;
 use coord::planted::PlantedBug;
 use coord::replica::Role;
-use coord::share::config::ShareConfig;
-use coord::share::partition::{HolderId, SharePartition};
+use coord::share::{HolderId, SharePartition};
 use protocol::ErrorCode;
 use storage::disk::Disk;
 use storage::wake::Notify;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
-use coord::share::partition::Event;
+use coord::share::Event;
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
 use storage::disk::Disk;

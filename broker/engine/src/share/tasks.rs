@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coord::config::group::share::OffsetReset;
+use coord::group::share::ranges::Ranges;
+use coord::group::share::state::{ShareState, StateRequest};
 use coord::planted::PlantedBug;
-use coord::share::config::OffsetReset;
-use coord::share::partition::SharePartition;
-use coord::share::ranges::Ranges;
-use coord::share::state::{ShareState, StateRequest};
+use coord::share::SharePartition;
 use futures::FutureExt;
 use protocol::ErrorCode;
 use storage::LeaderEpoch;

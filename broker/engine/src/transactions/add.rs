@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use coord::metadata::names::{GROUP_METADATA_TOPIC, is_internal};
+use coord::names::{GROUP_METADATA_TOPIC, is_internal};
 use coord::transaction::api::Partitions;
 use coord::transaction::{Producer, Request};
 use futures::future::join_all;

@@ -11,7 +11,7 @@ use broker_runtime as runtime;
 use broker_runtime::metrics::Samples;
 use broker_runtime::placement::ShardId;
 use coord::group::GroupCoordinator;
-use coord::share::state::ShareState;
+use coord::group::share::state::ShareState;
 use coord::types::BrokerId;
 use futures::future::{join, join_all};
 use protocol::ErrorCode;

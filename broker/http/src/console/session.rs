@@ -58,9 +58,8 @@ pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response
         (_, Some(subject)) => (Topic, schemas::registry::subject::topic_of(subject)),
         _ => (Topic, request.query.needed("topic")?),
     };
-    let is_internal = kind == Topic
-        && request.query.given("subject").is_none()
-        && coord::metadata::names::is_internal(name);
+    let is_internal =
+        kind == Topic && request.query.given("subject").is_none() && coord::names::is_internal(name);
     let is_offered =
         |operation: &&Operation| !is_internal || ![Operation::Write, Operation::Delete].contains(operation);
     let allowed = kind

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coord::metadata::names;
+use coord::names;
 use coord::types::BrokerId;
 use kafka_client::{NewTopic, TopicPartition};
 use serde::Deserialize;

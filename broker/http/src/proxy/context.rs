@@ -116,8 +116,8 @@ impl Context {
     /// A missing topic is created as it would be for a Kafka producer.
     pub async fn writable_topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
         self.caller.require(Operation::Write, ResourceType::Topic, name)?;
-        coord::metadata::names::validate(name).map_err(|error| Response::error(400, error.to_string()))?;
-        if coord::metadata::names::is_internal(name) {
+        coord::names::validate(name).map_err(|error| Response::error(400, error.to_string()))?;
+        if coord::names::is_internal(name) {
             return Err(Response::error(403, format!("cannot produce to internal topic '{name}'")));
         }
         if self.proxy.admin.topic(name).await.is_none() {

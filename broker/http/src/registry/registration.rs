@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coord::metadata::names::FOREIGN_SCHEMAS_TOPIC;
+use coord::names::FOREIGN_SCHEMAS_TOPIC;
 use coord::security::Operation;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;

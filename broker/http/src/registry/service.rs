@@ -99,7 +99,7 @@ pub async fn keep_current(admin: &Admin) {
     }
     loop {
         // Without the topic there is nothing to follow, and a sync would cost a round of the metadata quorum.
-        if admin.topic(coord::metadata::names::SCHEMAS_TOPIC).await.is_some() {
+        if admin.topic(coord::names::SCHEMAS_TOPIC).await.is_some() {
             drop(admin.schemas.sync(Freshness::Current).await);
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;

@@ -325,7 +325,7 @@ impl SchemaStore {
         code.because(format!(
             "{text}: {} on {}; check its replicas and the metadata quorum",
             self.last_error.lock().expect(UNPOISONED).name(),
-            coord::metadata::names::SCHEMAS_TOPIC
+            coord::names::SCHEMAS_TOPIC
         ))
     }
 }

@@ -146,10 +146,7 @@ impl Call {
     ) -> Result<&'i TopicImage, ErrorCode> {
         let topic = self.find_topic(image, Operation::Read, name)?;
         // Their records hold every znode or schema, whatever its ACLs, and the secret behind session passwords.
-        if matches!(
-            &*topic.name,
-            coord::metadata::names::ZNODES_TOPIC | coord::metadata::names::SCHEMAS_TOPIC
-        ) {
+        if matches!(&*topic.name, coord::names::ZNODES_TOPIC | coord::names::SCHEMAS_TOPIC) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         Ok(topic)

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::share::{Queues, ShareHost};
 use broker_runtime::budget::Budget;
-use coord::share::config::DEAD_LETTERS_ENABLED;
+use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 

@@ -8,7 +8,7 @@ use broker_engine::znodes::front::Front;
 use broker_engine::znodes::home::Incoming;
 use broker_runtime::limits;
 use coord::health::PartitionProblems;
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::names::ZNODES_TOPIC;
 use coord::znode::words::{Addressee, Facts};
 use coord::znode::{ConnectionId, Delivery, ZnodeCoordinator};
 use protocol::zookeeper::Word;

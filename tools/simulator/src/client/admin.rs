@@ -1,9 +1,9 @@
 //! An administrator: makes the topics at the beginning, and moves partitions, changes min.insync.replicas, elects preferred leaders and deletes records from
 //! then on.
 
+use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use coord::metadata::decide::NewTopic;
-use coord::metadata::names::ZNODES_TOPIC;
-use coord::share::config::DEAD_LETTERS_ENABLED;
+use coord::names::ZNODES_TOPIC;
 use coord::types::BrokerId;
 use storage::Offset;
 
@@ -98,7 +98,7 @@ impl Admin {
         match self.workload {
             Workload::Groups => {}
             Workload::Schemas => {
-                let mut log = topic(coord::metadata::names::SCHEMAS_TOPIC, 1);
+                let mut log = topic(coord::names::SCHEMAS_TOPIC, 1);
                 log.configs.push(("delete.retention.ms".to_owned(), Some(i32::MAX.to_string())));
                 topics.push(log);
             }
@@ -118,7 +118,7 @@ impl Admin {
                         .then(|| (CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned()))),
                 );
             }
-            topics.push(topic(coord::metadata::names::REMOTE_LOGS_TOPIC, 1));
+            topics.push(topic(coord::names::REMOTE_LOGS_TOPIC, 1));
         }
         if self.workload.compacts() {
             for own in topics.iter_mut().filter(|topic| is_internal(&topic.name)) {

@@ -8,7 +8,7 @@ mod work;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use coord::metadata::names::ZNODES_TOPIC;
+use coord::names::ZNODES_TOPIC;
 use coord::types::{BrokerId, LeaderEpoch};
 use protocol::zookeeper::{
     self as zk, ConnectRequest, ConnectResponse, ErrorCode, Event, LENGTH_BYTES, Reader, Reply, ReplyHeader,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coord::share::partition::AckType;
+use coord::share::AckType;
 use coord::types::BrokerId;
 use protocol::partitioner::partition_of_group;
 use storage::TopicIdPartition;

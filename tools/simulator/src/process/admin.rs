@@ -9,7 +9,7 @@ use broker_engine::remote::backup;
 use broker_engine::replication::Host;
 use coord::CoordError;
 use coord::config::ConfigResourceType;
-use coord::group::GroupConfig;
+use coord::config::group::GroupConfig;
 use coord::metadata::decide::{
     AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, CreateTopicsOptions, ElectionType,
     Reassignment, TopicSelector, alter_replica_configs, create_topics, delete_topics, elect_replica_leader,

@@ -13,7 +13,7 @@ use broker_engine::replication::Host;
 use broker_engine::share::acknowledge;
 use broker_engine::share::fetch::{self, ShareFetch};
 use coord::group::GroupCoordinator;
-use coord::share::partition::{AckType, Acknowledgements};
+use coord::share::{AckType, Acknowledgements};
 use protocol::ErrorCode;
 use protocol::messages::ShareGroupHeartbeatRequest;
 use protocol::wire::Few;

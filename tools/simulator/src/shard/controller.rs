@@ -21,8 +21,8 @@ use broker_transport::cluster::{Backoff, CLUSTER_LISTENER, Greeting, LinkError, 
 use bytes::Bytes;
 use coord::config::TopicDefaults;
 use coord::metadata::decide::InternalTopic;
-use coord::metadata::names::GROUP_METADATA_TOPIC;
 use coord::metadata::{Endpoint, MetadataImage, MetadataRecord};
+use coord::names::GROUP_METADATA_TOPIC;
 use coord::quorum::MessageError;
 use coord::types::BrokerId;
 use futures::future::{LocalBoxFuture, pending};

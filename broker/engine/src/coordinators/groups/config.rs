@@ -1,7 +1,7 @@
 //! The configs of the group coordinator out of the broker's settings.
 
 use broker_config::{Config, GroupMigration};
-use coord::group::{ConsumerGroupMigrationPolicy, GroupConfig};
+use coord::config::group::{ConsumerGroupMigrationPolicy, GroupConfig};
 
 /// What the coordinators of every shard are told.
 pub fn group_config(config: &Config) -> GroupConfig {

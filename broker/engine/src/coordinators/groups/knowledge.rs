@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coord::config::ConfigResourceType;
-use coord::group::consumer::{GroupOverrides, TopicsView};
+use coord::config::group::GroupOverrides;
+use coord::group::consumer::TopicsView;
 use coord::group::{GroupCoordinator, Now, Output};
 use coord::metadata::{MetadataImage, MetadataRecord};
 

@@ -10,16 +10,17 @@ mod metrics;
 
 use std::rc::Rc;
 
+use coord::config::group::GroupConfig;
+use coord::group::GroupCoordinator;
 use coord::group::memory::{GroupMemory, Pool};
-use coord::group::{GroupConfig, GroupCoordinator};
+use knowledge::Knowledge;
+use metrics::GroupMetrics;
 
 use super::decide;
 use super::host::CoordinatorHost;
 use super::hosted::{Coordinators, Partition};
 use super::load::LoadReport;
 use crate::replication::Host;
-use knowledge::Knowledge;
-use metrics::GroupMetrics;
 
 const LOGGER: &str = "broker::coordinators::groups";
 

@@ -7,7 +7,7 @@ use std::cell::RefMut;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::names::{GROUP_METADATA_TOPIC, ZNODES_TOPIC, is_internal};
+use coord::names::{GROUP_METADATA_TOPIC, ZNODES_TOPIC, is_internal};
 use coord::remote::{Leadership, Report};
 use futures::channel::oneshot;
 use storage::disk::Disk;
@@ -45,7 +45,7 @@ pub(super) fn settled_leadership<H: RemoteHost>(host: &H, log: &PartitionLog<H::
 
 /// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are saved with their logs.
 pub(super) fn is_saved_whole(topic: &str) -> bool {
-    [GROUP_METADATA_TOPIC, ZNODES_TOPIC, coord::metadata::names::SCHEMAS_TOPIC].contains(&topic)
+    [GROUP_METADATA_TOPIC, ZNODES_TOPIC, coord::names::SCHEMAS_TOPIC].contains(&topic)
 }
 
 fn round<H: RemoteHost>(host: &H, token: u64) -> Option<RefMut<'_, Round<H::Disk>>> {

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use coord::metadata::decide::{Decision, tier_all_topics};
-use coord::metadata::names::{REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC, ZNODES_TOPIC};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord};
+use coord::names::{REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC, ZNODES_TOPIC};
 use storage::data_dir::FormatVersion;
 
 use super::{lease, restore, round};

@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::coordinator::CoordinatorRecord;
-use coord::metadata::names::{ZNODES_TOPIC, is_internal};
 use coord::metadata::{Backup, Restoring};
+use coord::names::{ZNODES_TOPIC, is_internal};
 use coord::remote::{Catalog, Command, Report};
 use coord::znode::ZnodeRecord;
 use futures::{StreamExt, stream};
@@ -222,7 +222,7 @@ impl<H: RemoteHost> Target<'_, H> {
             )
             .await?;
         }
-        if **self.log.topic() == *coord::metadata::names::SCHEMAS_TOPIC {
+        if **self.log.topic() == *coord::names::SCHEMAS_TOPIC {
             self.append_new(schemas_restored(point, owner).ok_or(Failure::Outdated)?, self.saved.end).await?;
         }
         let lost = self.lost.take();

@@ -72,7 +72,7 @@ fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePla
 
 /// Whether clients have stored znodes. A mere session creates the tree too. No round may be in progress.
 pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, Failure> {
-    if host.image().topic(coord::metadata::names::ZNODES_TOPIC).is_none() {
+    if host.image().topic(coord::names::ZNODES_TOPIC).is_none() {
         return Ok(false);
     }
     survey(host).await?.has_znodes.ok_or_else(|| Failure::Step("the znode tree is unavailable".to_owned()))
@@ -211,7 +211,7 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
     let pinned = differing_defaults(host, &point, &saved).await?;
     for mut record in saved.snapshot() {
         if let MetadataRecord::Topic { name, configs, .. } = &mut record
-            && !coord::metadata::names::is_internal(name)
+            && !coord::names::is_internal(name)
         {
             // Of two values, the later one counts.
             configs.splice(..0, pinned.iter().cloned());

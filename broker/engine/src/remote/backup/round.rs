@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::metadata::decide::{Decision, tier_all_topics};
-use coord::metadata::names::TRANSACTION_STATE_TOPIC;
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, encode_entry};
+use coord::names::TRANSACTION_STATE_TOPIC;
 use coord::planted::PlantedBug;
 use coord::remote::{Leadership, PackOrder, Report, Step};
 use coord::types::BrokerId;

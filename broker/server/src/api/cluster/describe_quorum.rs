@@ -9,7 +9,7 @@ use broker_runtime::clock::wall_clock_ms;
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::MetadataImage;
-use coord::metadata::names::CLUSTER_METADATA_TOPIC;
+use coord::names::CLUSTER_METADATA_TOPIC;
 use coord::quorum::MemberStatus;
 use coord::security::Operation;
 use coord::types::BrokerId;

@@ -14,13 +14,13 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::coordinators::groups::config::group_config as broker_group_config;
 use broker_log::subscriber as logging;
 use coord::config::client_metrics::CLIENT_METRICS_CONFIGS;
-use coord::config::group::{self, GROUP_CONFIGS};
+use coord::config::group::{self, GROUP_CONFIGS, GroupConfig};
 use coord::config::{
     ConfigDefinition, ConfigResourceType, ConfigSource, EffectiveConfig, TOPIC_CONFIGS, TopicDefaults,
     effective_config,
 };
-use coord::group::GroupConfig;
-use coord::metadata::{MetadataImage, names};
+use coord::metadata::MetadataImage;
+use coord::names;
 use coord::security::Operation;
 use protocol::ErrorCode;
 use protocol::client::{

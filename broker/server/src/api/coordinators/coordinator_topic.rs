@@ -5,7 +5,7 @@ use std::rc::Rc;
 use broker_config::Config;
 use broker_engine::controller;
 use coord::metadata::decide::NewTopic;
-use coord::metadata::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
+use coord::names::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, ZNODES_TOPIC};
 use protocol::ErrorCode;
 
 use crate::shard::Shard;
@@ -50,7 +50,7 @@ pub async fn create_schemas_topic(shard: &Rc<Shard>) -> Result<(), ErrorCode> {
 }
 
 fn schemas_topic(_: &Config, brokers: usize) -> NewTopic {
-    let mut topic = single_log(coord::metadata::names::SCHEMAS_TOPIC, 3, brokers);
+    let mut topic = single_log(coord::names::SCHEMAS_TOPIC, 3, brokers);
     // A century. Nodes read the log only on demand, and must not miss a tombstone.
     topic.configs.push(("delete.retention.ms".to_owned(), Some("3153600000000".to_owned())));
     topic
@@ -66,7 +66,7 @@ fn catalog_topic(_: &Config, brokers: usize) -> NewTopic {
         ("unclean.leader.election.enable", "false"),
     ];
     NewTopic {
-        name: coord::metadata::names::REMOTE_LOGS_TOPIC.to_owned(),
+        name: coord::names::REMOTE_LOGS_TOPIC.to_owned(),
         num_partitions: 16,
         replication_factor: brokers.clamp(1, 3) as i16,
         configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker_engine::controller::commands::sync_metadata;
 use broker_engine::schemas::{self, Outcome};
-use coord::metadata::names::SCHEMAS_TOPIC;
+use coord::names::SCHEMAS_TOPIC;
 use coord::security::Operation;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;

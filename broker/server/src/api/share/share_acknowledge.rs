@@ -1,7 +1,7 @@
 //! ShareAcknowledge (key 79): acknowledges records without fetching, or closes a session.
 
 use broker_engine::data::partitions::TopicName;
-use coord::share::partition::Acknowledgements;
+use coord::share::Acknowledgements;
 use protocol::messages::share_acknowledge::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,

@@ -13,7 +13,7 @@ use broker_engine::node::share_sessions::{OPEN, Session};
 use broker_engine::share::fetch::{self, Delivery, ShareFetch};
 use broker_runtime as runtime;
 use coord::security::quotas::QuotaKey;
-use coord::share::partition::{Acknowledgements, Acquired};
+use coord::share::{Acknowledgements, Acquired};
 use futures::future::{Either, join, select, select_all};
 use protocol::messages::share_fetch::{
     AcquiredRecords, FetchPartition, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchRequest,

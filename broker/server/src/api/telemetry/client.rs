@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use coord::client_metrics::{ClientInstance, Requested};
+use coord::client_metrics::Requested;
+use coord::config::subscription::ClientInstance;
 use uuid::Uuid;
 
 use crate::api::call::Call;

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use broker_engine::controller;
 use coord::config::{TOPIC_CONFIGS, TopicDefaults, effective_config};
 use coord::metadata::decide::{CreatedTopic, NewTopic};
-use coord::metadata::names;
+use coord::names;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use broker_engine::controller;
 use coord::CoordError;
 use coord::metadata::decide::{self, TopicSelector};
-use coord::metadata::names::ZNODES_TOPIC;
 use coord::metadata::{MetadataImage, TopicImage};
+use coord::names::ZNODES_TOPIC;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -135,11 +135,11 @@ fn authorized(
             }
         },
     };
-    if name == coord::metadata::names::REMOTE_LOGS_TOPIC {
+    if name == coord::names::REMOTE_LOGS_TOPIC {
         let text = format!("{name} cannot be deleted: all tiered records would be lost.");
         return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
-    if name == coord::metadata::names::SCHEMAS_TOPIC {
+    if name == coord::names::SCHEMAS_TOPIC {
         let text = format!("{name} cannot be deleted: the schema ids in records would lose their meaning.");
         return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }

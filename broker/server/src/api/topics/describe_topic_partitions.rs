@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use coord::metadata::{MetadataImage, TopicImage, names};
+use coord::metadata::{MetadataImage, TopicImage};
+use coord::names;
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
 use protocol::ErrorCode;

@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use broker_engine::controller::{self, contact};
 use coord::metadata::decide::NewTopic;
-use coord::metadata::{MetadataImage, PartitionImage, TopicImage, names};
+use coord::metadata::{MetadataImage, PartitionImage, TopicImage};
+use coord::names;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;

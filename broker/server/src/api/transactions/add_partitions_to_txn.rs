@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use broker_engine::data::partitions;
 use broker_engine::transactions::add;
 use broker_engine::transactions::request::request;
-use coord::metadata::names::is_internal;
+use coord::names::is_internal;
 use coord::security::{Operation, ResourceType};
 use coord::transaction::{Producer, Request};
 use protocol::ErrorCode;

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use clap::Args;
 use coord::metadata::balance::{Load, Placed, Room, balance, loads};
-use coord::metadata::names::is_internal;
+use coord::names::is_internal;
 use serde_json::json;
 
 use crate::client::{Client, Topic, TopicPartition};

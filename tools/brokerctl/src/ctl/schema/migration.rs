@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coord::metadata::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
+use coord::names::{FOREIGN_SCHEMAS_TOPIC, SCHEMAS_TOPIC};
 use kafka_client::{ClientError, PartitionsByBroker};
 use protocol::ErrorCode;
 use schemas::registry::{Record, State};

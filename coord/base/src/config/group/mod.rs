@@ -1,0 +1,421 @@
+//! Configs of groups (KIP-848): what one group has different from the broker's own settings for all groups.
+//!
+//! - `coordinator`, [`bounded`]: the broker's `group.*` and `offsets.*` settings;
+//! - `overrides`, [`share`]: one group's values, typed.
+
+pub mod bounded;
+mod coordinator;
+mod overrides;
+pub mod share;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use coordinator::{ConsumerGroupMigrationPolicy, GroupConfig};
+pub use overrides::GroupOverrides;
+
+use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid, check_each};
+use crate::error::CoordError;
+
+/// The name of the only assignor of streams groups.
+pub const ASSIGNOR_NAME: &str = "sticky";
+
+/// The rows, sorted by name. Defaults are those of a broker without settings of its own; see [`default_of`].
+pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
+    row(
+        "consumer.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a consumer group.",
+    ),
+    offload("consumer.assignor.offload.enable"),
+    row(
+        "consumer.heartbeat.interval.ms",
+        ConfigType::Int,
+        "5000",
+        Valid::AtLeast(1),
+        "The heartbeat interval for members of a consumer group.",
+    ),
+    row(
+        "consumer.session.timeout.ms",
+        ConfigType::Int,
+        "45000",
+        Valid::AtLeast(1),
+        "The session timeout for members of a consumer group. A member that sends no heartbeat for this long is removed.",
+    ),
+    row(
+        "errors.deadletterqueue.copy.record.enable",
+        ConfigType::Boolean,
+        "false",
+        Valid::Any,
+        "Whether a dead letter has the key and value of its record.",
+    ),
+    row(
+        "errors.deadletterqueue.topic.name",
+        ConfigType::String,
+        "",
+        Valid::Any,
+        "The topic for records that a share group rejects or gives up; empty for none.",
+    ),
+    row(
+        "share.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a share group.",
+    ),
+    offload("share.assignor.offload.enable"),
+    row(
+        "share.auto.offset.reset",
+        ConfigType::String,
+        "latest",
+        Valid::Any,
+        "The initial offset of a share group in a partition: earliest, latest, or by_duration:PnDTnHnMn.nS.",
+    ),
+    row(
+        "share.delivery.count.limit",
+        ConfigType::Int,
+        "5",
+        Valid::AtLeast(1),
+        "Deliveries after which a share group gives up a record.",
+    ),
+    row(
+        "share.delivery.delay.ms",
+        ConfigType::Long,
+        "0",
+        Valid::AtLeast(0),
+        "Minimum age of a record at its first delivery.",
+    ),
+    row(
+        "share.heartbeat.interval.ms",
+        ConfigType::Int,
+        "5000",
+        Valid::AtLeast(1),
+        "Heartbeat interval for members of a share group.",
+    ),
+    row(
+        "share.isolation.level",
+        ConfigType::String,
+        "read_uncommitted",
+        Valid::OneOf(&["read_committed", "read_uncommitted"]),
+        "Whether a share group reads uncommitted transactional records.",
+    ),
+    row(
+        "share.partition.max.record.locks",
+        ConfigType::Int,
+        "2000",
+        Valid::AtLeast(1),
+        "Unfinished records that a share group may have in one partition.",
+    ),
+    row(
+        "share.paused",
+        ConfigType::Boolean,
+        "false",
+        Valid::Any,
+        "Whether deliveries to a share group are paused.",
+    ),
+    row(
+        "share.record.lock.duration.ms",
+        ConfigType::Int,
+        "30000",
+        Valid::AtLeast(1),
+        "How long a member of a share group holds an acquired record.",
+    ),
+    row(
+        "share.record.ttl.ms",
+        ConfigType::Long,
+        "0",
+        Valid::AtLeast(0),
+        "Age at which a record expires instead of being delivered; 0 for never.",
+    ),
+    row(
+        "share.renew.acknowledge.enable",
+        ConfigType::Boolean,
+        "true",
+        Valid::Any,
+        "Whether members of a share group may renew their locks.",
+    ),
+    row(
+        "share.retry.backoff.max.ms",
+        ConfigType::Int,
+        "900000",
+        Valid::AtLeast(0),
+        "Limit of the doubling of share.retry.backoff.ms.",
+    ),
+    row(
+        "share.retry.backoff.ms",
+        ConfigType::Int,
+        "0",
+        Valid::AtLeast(0),
+        "Delay before the second delivery of a record. It doubles with each delivery.",
+    ),
+    row(
+        "share.session.timeout.ms",
+        ConfigType::Int,
+        "45000",
+        Valid::AtLeast(1),
+        "Session timeout for members of a share group.",
+    ),
+    row(
+        "streams.acceptable.recovery.lag",
+        ConfigType::Long,
+        "10000",
+        Valid::AtLeast(0),
+        "Changelog lag at which a member considers a task caught up.",
+    ),
+    row(
+        "streams.assignment.interval.ms",
+        ConfigType::Int,
+        "1000",
+        Valid::AtLeast(0),
+        "Minimum time between two assignments of a streams group.",
+    ),
+    row(
+        "streams.assignor.name",
+        ConfigType::String,
+        ASSIGNOR_NAME,
+        Valid::OneOf(&[ASSIGNOR_NAME]),
+        "The task assignor of a streams group.",
+    ),
+    offload("streams.assignor.offload.enable"),
+    row(
+        "streams.heartbeat.interval.ms",
+        ConfigType::Int,
+        "5000",
+        Valid::AtLeast(1),
+        "Heartbeat interval for members of a streams group.",
+    ),
+    row(
+        "streams.initial.rebalance.delay.ms",
+        ConfigType::Int,
+        "3000",
+        Valid::AtLeast(0),
+        "Time that an empty streams group waits for more members.",
+    ),
+    row(
+        "streams.num.standby.replicas",
+        ConfigType::Int,
+        "0",
+        Valid::AtLeast(0),
+        "Standby replicas for each stateful task of a streams group.",
+    ),
+    row(
+        "streams.num.warmup.replicas",
+        ConfigType::Int,
+        "2",
+        Valid::AtLeast(0),
+        "No effect: the assignor assigns no warm-up tasks.",
+    ),
+    row(
+        "streams.rack.aware.assignment.tags",
+        ConfigType::List,
+        "",
+        Valid::Any,
+        "Client tags that members of a streams group should have. The assignor does not use them.",
+    ),
+    row(
+        "streams.session.timeout.ms",
+        ConfigType::Int,
+        "45000",
+        Valid::AtLeast(1),
+        "Session timeout for members of a streams group.",
+    ),
+    row(
+        "streams.task.offset.interval.ms",
+        ConfigType::Int,
+        "60000",
+        Valid::AtLeast(1),
+        "Interval at which members report the offsets of their tasks.",
+    ),
+];
+
+const fn row(
+    name: &'static str,
+    kind: ConfigType,
+    default: &'static str,
+    valid: Valid,
+    documentation: &'static str,
+) -> ConfigDefinition {
+    let (importance, support) = (Importance::Medium, Support::Works);
+    ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
+}
+
+pub(super) const fn offload(name: &'static str) -> ConfigDefinition {
+    row(
+        name,
+        ConfigType::Boolean,
+        "true",
+        Valid::Any,
+        "No effect: the coordinator computes assignments itself.",
+    )
+}
+
+/// The row of this name.
+pub fn group_config(name: &str) -> Option<&'static ConfigDefinition> {
+    let index = GROUP_CONFIGS.binary_search_by(|definition| definition.name.cmp(name)).ok()?;
+    Some(&GROUP_CONFIGS[index])
+}
+
+/// The value that a group has which does not set the config itself: the broker's, where it has a setting for it.
+/// Otherwise it is `dynamic`, the value of the dynamic broker config `group.NAME`, if that is set.
+pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: Option<&str>) -> String {
+    match definition.name {
+        "consumer.heartbeat.interval.ms" => broker.group_consumer_heartbeat_interval_ms.to_string(),
+        "consumer.session.timeout.ms" => broker.group_consumer_session_timeout_ms.to_string(),
+        name => match bounded::position(name) {
+            Some(at) => broker.bounded[at].default.to_string(),
+            None => {
+                dynamic.map_or_else(|| definition.default.to_owned(), |value| definition.normalize(value))
+            }
+        },
+    }
+}
+
+/// Checks all configs of one group: known names, valid values, within the broker's limits, in agreement with each other.
+///
+/// # Errors
+/// INVALID_CONFIG, in Kafka's words.
+pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
+    check_each(configs, "group", group_config)?;
+    share::validate(configs, broker)?;
+    check_tags(configs)?;
+    let number = |name: &str, default: i32| {
+        configs.get(name).and_then(|value| value.trim().parse().ok()).unwrap_or(default)
+    };
+    let heartbeat = "consumer.heartbeat.interval.ms";
+    let heartbeat_ms = number(heartbeat, broker.group_consumer_heartbeat_interval_ms);
+    within(
+        heartbeat,
+        heartbeat_ms,
+        (broker.group_consumer_min_heartbeat_interval_ms, broker.group_consumer_max_heartbeat_interval_ms),
+    )?;
+    let session = "consumer.session.timeout.ms";
+    let session_ms = number(session, broker.group_consumer_session_timeout_ms);
+    within(
+        session,
+        session_ms,
+        (broker.group_consumer_min_session_timeout_ms, broker.group_consumer_max_session_timeout_ms),
+    )?;
+    for row in &broker.bounded {
+        within(row.name, number(row.name, row.default), (row.min, row.max))?;
+    }
+    for kind in ["consumer", "share", "streams"] {
+        let [session, heartbeat] =
+            ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{kind}.{name}"));
+        let value = |name: &str, default| {
+            number(name, bounded::position(name).map_or(default, |at| broker.bounded[at].default))
+        };
+        if value(&session, session_ms) <= value(&heartbeat, heartbeat_ms) {
+            return Err(CoordError::InvalidConfig(format!("{session} must be greater than {heartbeat}")));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the dynamic broker configs that are defaults of group configs against the broker's limits.
+pub(crate) fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), String> {
+    broker.bounded.iter().try_for_each(|row| {
+        let value = configs.get(&format!("group.{}", row.name)).and_then(|value| value.trim().parse().ok());
+        value
+            .map_or(Ok(()), |value| within(row.name, value, (row.min, row.max)))
+            .map_err(|error| format!("group.{error}"))
+    })
+}
+
+fn check_tags(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
+    let name = "streams.rack.aware.assignment.tags";
+    let Some(tags) = configs.get(name).filter(|tags| !tags.trim().is_empty()) else { return Ok(()) };
+    let mut seen = BTreeSet::new();
+    match tags.split(',').map(str::trim).all(|tag| !tag.is_empty() && seen.insert(tag)) {
+        true => Ok(()),
+        false => Err(CoordError::InvalidConfig(format!("{name} must not have empty or duplicate tags"))),
+    }
+}
+
+fn within(name: &str, value: i32, (low, high): (i32, i32)) -> Result<(), CoordError> {
+    let limit = |end: &str| bounded::limit_setting(name, end);
+    let text = if value < low {
+        format!("{name} must be greater than or equal to {}", limit("min"))
+    } else if value > high {
+        format!("{name} must be less than or equal to {}", limit("max"))
+    } else {
+        return Ok(());
+    };
+    Err(CoordError::InvalidConfig(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(name: &str, value: &str) -> Result<(), String> {
+        let configs = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        validate(&configs, &GroupConfig::default()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn values_stay_within_the_brokers_limits() {
+        assert_eq!(outcome("consumer.session.timeout.ms", "50000"), Ok(()));
+        for (name, value, text) in [
+            (
+                "consumer.session.timeout.ms",
+                "1000",
+                "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
+            ),
+            (
+                "consumer.heartbeat.interval.ms",
+                "15001",
+                "consumer.heartbeat.interval.ms must be less than or equal to group.consumer.max.heartbeat.interval.ms",
+            ),
+            (
+                "consumer.session.timeout.ms",
+                "0",
+                "Invalid value 0 for configuration consumer.session.timeout.ms: Value must be at least 1",
+            ),
+            (
+                "consumer.session.timeout.ms",
+                "x",
+                "Invalid value x for configuration consumer.session.timeout.ms: Not a number of type INT",
+            ),
+            ("nope", "1", "Unknown group config name: nope"),
+        ] {
+            assert_eq!(outcome(name, value), Err(text.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_session_is_longer_than_the_time_between_heartbeats() {
+        let broker = GroupConfig {
+            group_consumer_min_session_timeout_ms: 1000,
+            group_consumer_session_timeout_ms: 6000,
+            ..GroupConfig::default()
+        };
+        let configs = BTreeMap::from([("consumer.session.timeout.ms".to_owned(), "5000".to_owned())]);
+        let error = validate(&configs, &broker).unwrap_err().to_string();
+        assert_eq!(error, "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms");
+    }
+
+    #[test]
+    fn configs_of_share_and_streams_groups_stay_within_the_brokers_limits() {
+        assert!(
+            outcome("share.session.timeout.ms", "1000")
+                .unwrap_err()
+                .contains("group.share.min.session.timeout.ms")
+        );
+        assert_eq!(outcome("share.session.timeout.ms", "50000"), Ok(()));
+        assert!(
+            outcome("streams.num.standby.replicas", "3")
+                .unwrap_err()
+                .contains("group.streams.max.standby.replicas")
+        );
+    }
+
+    #[test]
+    fn the_table_is_sorted_and_its_defaults_are_valid_and_those_of_the_broker() {
+        assert!(GROUP_CONFIGS.windows(2).all(|pair| pair[0].name < pair[1].name));
+        for definition in GROUP_CONFIGS {
+            definition.check(definition.default).unwrap();
+            assert_eq!(default_of(definition, &GroupConfig::default(), None), definition.default);
+        }
+    }
+}

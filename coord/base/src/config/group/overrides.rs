@@ -1,0 +1,103 @@
+//! The configs of single groups (`kafka-configs --entity-type groups`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::config::group::GroupConfig;
+use crate::config::group::bounded::{self, BOUNDED};
+
+/// The name of a group's own session time-out.
+pub const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
+/// The name of a group's own heartbeat interval.
+pub const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
+
+/// What is set for one group; `None` is the broker's value.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GroupOverrides {
+    /// `consumer.session.timeout.ms`
+    pub consumer_session_timeout_ms: Option<i32>,
+    /// `consumer.heartbeat.interval.ms`
+    pub consumer_heartbeat_interval_ms: Option<i32>,
+    /// The configs of [`BOUNDED`].
+    pub bounded: [Option<i32>; BOUNDED.len()],
+    /// `streams.rack.aware.assignment.tags`
+    pub streams_rack_aware_tags: Option<Arc<str>>,
+    /// `streams.acceptable.recovery.lag`
+    pub streams_acceptable_recovery_lag: Option<i64>,
+}
+
+impl GroupOverrides {
+    /// What these configs say, as [`crate::config::group::validate`] has let them in.
+    pub fn of(configs: &BTreeMap<String, String>) -> Self {
+        let number = |name| configs.get(name).and_then(|value: &String| value.trim().parse().ok());
+        GroupOverrides {
+            consumer_session_timeout_ms: number(CONSUMER_SESSION_TIMEOUT_MS),
+            consumer_heartbeat_interval_ms: number(CONSUMER_HEARTBEAT_INTERVAL_MS),
+            bounded: BOUNDED.map(|row| number(row.name)),
+            streams_rack_aware_tags: configs
+                .get("streams.rack.aware.assignment.tags")
+                .map(|tags| tags.as_str().into()),
+            streams_acceptable_recovery_lag: configs
+                .get("streams.acceptable.recovery.lag")
+                .and_then(|lag| lag.trim().parse().ok()),
+        }
+    }
+
+    /// The group's value of a config of [`BOUNDED`], within the broker's current limits.
+    pub fn number(&self, name: &str, broker: &GroupConfig) -> i32 {
+        let at = bounded::position(name).expect("a name of the table");
+        let row = broker.bounded[at];
+        self.bounded[at].map_or(row.default, |own| own.max(row.min).min(row.max))
+    }
+
+    /// The group's session time-out, in ms: its own, within the broker's limits of today.
+    pub fn session_timeout_ms(&self, broker: &GroupConfig) -> i32 {
+        match self.consumer_session_timeout_ms {
+            Some(own) => own
+                .max(broker.group_consumer_min_session_timeout_ms)
+                .min(broker.group_consumer_max_session_timeout_ms),
+            None => broker.group_consumer_session_timeout_ms,
+        }
+    }
+
+    /// The group's heartbeat interval, in ms: its own, within the broker's limits of today.
+    pub fn heartbeat_interval_ms(&self, broker: &GroupConfig) -> i32 {
+        match self.consumer_heartbeat_interval_ms {
+            Some(own) => own
+                .max(broker.group_consumer_min_heartbeat_interval_ms)
+                .min(broker.group_consumer_max_heartbeat_interval_ms),
+            None => broker.group_consumer_heartbeat_interval_ms,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(configs: &[(&str, &str)]) -> GroupOverrides {
+        GroupOverrides::of(
+            &configs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        )
+    }
+
+    #[test]
+    fn a_group_may_have_its_own_times_within_the_brokers_limits() {
+        let own = of(&[(CONSUMER_SESSION_TIMEOUT_MS, "50000"), (CONSUMER_HEARTBEAT_INTERVAL_MS, "6000")]);
+        let broker = GroupConfig::default();
+        assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (50_000, 6_000));
+        let none = of(&[("share.paused", "true")]);
+        assert_eq!((none.session_timeout_ms(&broker), none.heartbeat_interval_ms(&broker)), (45_000, 5_000));
+    }
+
+    #[test]
+    fn a_value_that_the_brokers_limits_have_passed_by_is_brought_within_them() {
+        let own = GroupOverrides {
+            consumer_session_timeout_ms: Some(1),
+            consumer_heartbeat_interval_ms: Some(i32::MAX),
+            ..Default::default()
+        };
+        let broker = GroupConfig::default();
+        assert_eq!((own.session_timeout_ms(&broker), own.heartbeat_interval_ms(&broker)), (45_000, 15_000));
+    }
+}

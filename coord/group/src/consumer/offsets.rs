@@ -1,0 +1,89 @@
+//! Which members of a consumer group may commit and fetch offsets.
+
+use protocol::ErrorCode;
+use storage::types::{PartitionId, TopicIdPartition};
+
+use super::group::ConsumerGroup;
+use super::member::Member;
+use super::topics::TopicsView;
+
+/// First version of OffsetCommit that says STALE_MEMBER_EPOCH, which members of the consumer protocol have to understand.
+const OFFSET_COMMIT_WITH_MEMBER_EPOCH: i16 = 9;
+
+impl ConsumerGroup {
+    /// Whether this member may commit offsets of `partitions` (topic names and indexes) in this epoch. An epoch below 0 is somebody outside
+    /// (an administrator), who may while there are no members.
+    pub(crate) fn validate_offset_commit<'p>(
+        &self,
+        member_id: &str,
+        member_epoch: i32,
+        api_version: i16,
+        topics: &TopicsView,
+        partitions: impl Iterator<Item = (&'p str, i32)>,
+    ) -> Result<(), ErrorCode> {
+        if member_epoch < 0 && self.is_empty() {
+            return Ok(());
+        }
+        let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        if !member.uses_classic_protocol() && api_version < OFFSET_COMMIT_WITH_MEMBER_EPOCH {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        check_commit_epoch(member, member_epoch, topics, partitions)
+    }
+
+    /// The same for a commit in a transaction. A producer may leave out who has consumed.
+    pub(crate) fn validate_txn_offset_commit<'p>(
+        &self,
+        member_id: &str,
+        group_instance_id: Option<&str>,
+        member_epoch: i32,
+        topics: &TopicsView,
+        partitions: impl Iterator<Item = (&'p str, i32)>,
+    ) -> Result<(), ErrorCode> {
+        let names_nobody = member_epoch == -1 && member_id.is_empty() && group_instance_id.is_none();
+        if names_nobody || (member_epoch < 0 && self.is_empty()) {
+            return Ok(());
+        }
+        let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        check_commit_epoch(member, member_epoch, topics, partitions)
+    }
+
+    /// Whether this member may fetch offsets in this epoch; no member and an epoch below 0 is somebody outside, who may.
+    pub(crate) fn validate_offset_fetch(
+        &self,
+        member_id: Option<&str>,
+        member_epoch: i32,
+    ) -> Result<(), ErrorCode> {
+        if member_id.is_none_or(str::is_empty) && member_epoch < 0 {
+            return Ok(());
+        }
+        let member = self.members.get(member_id.unwrap_or_default()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        check_epoch(member, member_epoch)
+    }
+}
+
+/// A commit may carry an older member epoch if the member has owned all of its partitions since that epoch (KIP-1251).
+fn check_commit_epoch<'p>(
+    member: &Member,
+    epoch: i32,
+    topics: &TopicsView,
+    mut partitions: impl Iterator<Item = (&'p str, i32)>,
+) -> Result<(), ErrorCode> {
+    let is_owned_since = |(topic, index): (&str, i32)| {
+        let partition = topics.topic(topic).map(|topic| TopicIdPartition::new(topic.id, PartitionId(index)));
+        let assigned_at = partition.and_then(|partition| member.current.assignment_epoch(partition));
+        assigned_at.is_some_and(|assigned_at| assigned_at <= epoch)
+    };
+    if epoch < member.current.member_epoch && partitions.all(is_owned_since) {
+        return Ok(());
+    }
+    check_epoch(member, epoch)
+}
+
+fn check_epoch(member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+    match epoch == member.current.member_epoch {
+        true => Ok(()),
+        false if member.uses_classic_protocol() => Err(ErrorCode::ILLEGAL_GENERATION),
+        false => Err(ErrorCode::STALE_MEMBER_EPOCH),
+    }
+}

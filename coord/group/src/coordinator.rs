@@ -1,0 +1,388 @@
+//! The coordinator of one partition of `__consumer_offsets`: its state, its replay, its clock.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+
+use coord_base::config::group::GroupConfig;
+use coord_base::coordinator::{Coordinator, do_due};
+use coord_base::names::GROUP_METADATA_TOPIC;
+use coord_base::security::Principal;
+use coord_base::timers::Timers;
+use protocol::ErrorCode;
+use storage::clock::MonotonicMs;
+
+use super::api::{GroupReply, Now, Output, RequestContext};
+use super::classic::record::group_metadata_tombstone;
+use super::classic::{ClassicGroup, ClassicGroupState, ClassicOperation};
+use super::consumer::ConsumerContext;
+use super::either::Group;
+use super::ids::IdGenerator;
+use super::memory::{GroupMemory, MemoryShare};
+use super::offsets::{Cleanup, Offsets, PendingOffsets};
+use super::record::GroupRecord;
+use super::share::ShareStates;
+use super::streams::TransientTable;
+use super::table::GroupTable;
+use super::timers::Timer;
+
+/// How long work that nobody waits for rests after its records could not be appended, in ms.
+const REFUSED_REST_MS: i64 = 10_000;
+
+/// All groups, and their offsets, of one partition of `__consumer_offsets`.
+///
+/// Calls that take a request change what need not survive at once and return an [`Output`]; what must survive changes in
+/// [`Coordinator::replay`] only. The caller appends an output's records and replays them before the next call, or says that it could
+/// not ([`Coordinator::append_refused`]).
+#[derive(Debug)]
+pub struct GroupCoordinator {
+    pub(super) config: Rc<GroupConfig>,
+    pub(super) groups: GroupTable,
+    pub(super) memory: MemoryShare,
+    pub(super) offsets: Offsets,
+    pub(super) pending: PendingOffsets,
+    pub(super) cleanup: Cleanup,
+    pub(super) consumer: ConsumerContext,
+    pub(super) share: ShareStates,
+    pub(super) streams: TransientTable,
+    pub(super) timers: Timers<Timer>,
+    pub(super) ids: IdGenerator,
+    /// The time of the latest call.
+    pub(super) now: Now,
+    /// The sender of the current request, if ACLs are enforced.
+    pub(super) principal: Option<Principal>,
+    /// Whether the partition has been loaded; sessions run from then on.
+    pub(super) is_loaded: bool,
+}
+
+impl GroupCoordinator {
+    /// A coordinator without groups. Member ids come from `seed`, which should be random.
+    pub fn new(config: Rc<GroupConfig>, seed: u64) -> Self {
+        GroupCoordinator {
+            config,
+            groups: GroupTable::default(),
+            memory: MemoryShare::default(),
+            offsets: Offsets::default(),
+            pending: PendingOffsets::default(),
+            cleanup: Cleanup::default(),
+            consumer: ConsumerContext::default(),
+            share: ShareStates::default(),
+            streams: TransientTable::default(),
+            timers: Timers::default(),
+            ids: IdGenerator::new(seed),
+            now: Now::default(),
+            principal: None,
+            is_loaded: false,
+        }
+    }
+
+    /// Counts this coordinator's state against limits that it shares with others. Without this call it has no limits.
+    pub fn share_memory(&mut self, memory: Rc<GroupMemory>) {
+        self.memory = MemoryShare::new(memory);
+        self.account_memory();
+    }
+
+    /// Changes the configs; timers that run keep their deadlines.
+    pub fn set_config(&mut self, config: Rc<GroupConfig>) {
+        self.config = config;
+    }
+
+    /// How many groups there are.
+    pub fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// How many offsets are committed.
+    pub fn offset_count(&self) -> usize {
+        self.offsets.len()
+    }
+
+    /// The committed offsets.
+    pub fn offsets(&self) -> &Offsets {
+        &self.offsets
+    }
+
+    /// The groups by name.
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&str, &Group)> {
+        self.groups.iter().map(|(group_id, group)| (&**group_id, group))
+    }
+
+    /// A group.
+    pub fn group(&self, group_id: &str) -> Option<&Group> {
+        self.groups.get(group_id)
+    }
+
+    fn timer_fired(&mut self, timer: Timer) -> Output {
+        match timer {
+            Timer::OffsetExpiry => self.expire_offsets(),
+            Timer::DeletedTopics => self.forget_deleted_topics(),
+            Timer::TopicIds => self.scan_topic_ids(),
+            Timer::ClassicSession(group_id, member_id) => {
+                let output =
+                    self.classic_operation(&group_id, |operation, _| operation.session_over(&member_id));
+                self.drop_group_without_content(&group_id);
+                output
+            }
+            Timer::ClassicJoin(group_id) => {
+                self.classic_operation(&group_id, |operation, _| operation.join_over())
+            }
+            Timer::ClassicSync(group_id) => {
+                self.classic_operation(&group_id, |operation, _| operation.sync_over())
+            }
+            Timer::ShareSession(group_id, member_id) => {
+                self.remove_share_member(&group_id, &member_id, "session timed out")
+            }
+            Timer::StreamsSession(group_id, member_id) => self.streams_session_expired(&group_id, &member_id),
+            Timer::StreamsRebalance(group_id, member_id) => {
+                self.streams_rebalance_expired(&group_id, &member_id)
+            }
+            Timer::AssignmentInterval(_) => Output::default(),
+            timer => self.consumer_group_timer(timer),
+        }
+    }
+
+    /// Answers every request that waits, with an error: the coordinator is about to end.
+    pub fn resign(&mut self, code: ErrorCode) -> Output {
+        let mut output = Output::default();
+        for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
+            output.extend(self.classic_operation(&group_id, |operation, _| {
+                operation.fail_waiting_joins(code);
+                operation.fail_waiting_syncs(code);
+            }));
+        }
+        output
+    }
+
+    pub(super) fn advance_clock(&mut self, now: Now) {
+        debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
+        self.now = now;
+        self.principal = None;
+    }
+
+    /// Begins a request that may take memory.
+    pub(super) fn begin_request(&mut self, context: &RequestContext<'_>) {
+        self.advance_clock(context.now);
+        self.principal = context.rights.map(|rights| rights.asker.principal.clone());
+    }
+
+    /// Runs one operation on a classic group; nothing happens if there is none of this name.
+    pub(super) fn classic_operation(
+        &mut self,
+        group_id: &str,
+        operation: impl FnOnce(&mut ClassicOperation<'_>, &mut IdGenerator),
+    ) -> Output {
+        let output = self.groups.update(group_id, |group| {
+            let Group::Classic(group) = group else { return Output::default() };
+            let mut running = ClassicOperation {
+                group,
+                timers: &mut self.timers,
+                config: &self.config,
+                now: self.now,
+                output: Output::default(),
+            };
+            operation(&mut running, &mut self.ids);
+            running.output
+        });
+        self.account_memory();
+        output.unwrap_or_default()
+    }
+
+    /// Removes a classic group with its timers. Requests that wait must have been answered.
+    pub(super) fn remove_classic_group(&mut self, group_id: &str) {
+        let _ = self.classic_operation(group_id, |operation, _| operation.cancel_timers());
+        self.groups.remove(group_id);
+        self.account_memory();
+    }
+
+    /// Drops a group that nothing is known of any more and that no record tells of.
+    pub(super) fn drop_group_without_content(&mut self, group_id: &str) {
+        if let Some(Group::Classic(group)) = self.groups.get(group_id)
+            && group.is_simple()
+            && group.replaces.is_none()
+            && self.offsets.group(group_id).is_none()
+            && self.pending.group(group_id).is_none()
+        {
+            self.remove_classic_group(group_id);
+        }
+    }
+
+    /// Puts a classic group without members in the place of a consumer or streams group without members, whose tombstones go to `records`.
+    pub(super) fn replace_empty_group(
+        &mut self,
+        group_id: &Rc<str>,
+        records: &mut Vec<GroupRecord<'static>>,
+    ) {
+        self.group_tombstones(group_id, records);
+        if let Some((_, group)) = self.groups.remove(group_id) {
+            let mut classic = ClassicGroup::new(group_id.clone());
+            classic.replaces = Some(group);
+            self.groups.insert(group_id.clone(), Group::Classic(Box::new(classic)));
+        }
+    }
+
+    /// Puts the group back whose tombstones could not be appended; whoever waits in its successor is told.
+    fn restore_replaced_group(&mut self, record: &GroupRecord<'_>, code: ErrorCode) -> Output {
+        let group_id = match record {
+            GroupRecord::ConsumerGroupMetadata(key, None) => &*key.group_id,
+            GroupRecord::StreamsGroupMetadata(key, None) => &*key.group_id,
+            _ => return Output::default(),
+        };
+        let mut former = None;
+        let output = self.classic_operation(group_id, |operation, _| {
+            former = operation.group.replaces.take();
+            if former.is_some() {
+                operation.fail_waiting_joins(code);
+                operation.fail_waiting_syncs(code);
+            }
+        });
+        if let Some(former) = former {
+            let group_id: Rc<str> = group_id.into();
+            self.remove_classic_group(&group_id);
+            self.groups.insert(group_id, former);
+            self.account_memory();
+        }
+        output
+    }
+
+    /// The records that end a group without members; its offsets are not among them.
+    pub(super) fn group_tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
+        match self.groups.get(group_id) {
+            Some(Group::Classic(_)) => records.push(group_metadata_tombstone(group_id)),
+            Some(Group::Consumer(group)) => group.tombstones(group_id, records),
+            Some(Group::Share(_)) => self.share_group_tombstones(group_id, records),
+            Some(Group::Streams(group)) => group.tombstones(group_id, records),
+            None => {}
+        }
+    }
+}
+
+impl Coordinator for GroupCoordinator {
+    const TOPIC: &'static str = GROUP_METADATA_TOPIC;
+    type Record<'a> = GroupRecord<'a>;
+    type Reply = GroupReply;
+    type Message = Infallible;
+
+    fn replay(&mut self, record: &GroupRecord<'_>) {
+        match record {
+            GroupRecord::OffsetCommit(key, value) => self.replay_offset_commit(key, value.as_ref()),
+            GroupRecord::GroupMetadata(key, Some(value)) => {
+                let group = match self.groups.remove(&key.group) {
+                    Some((group_id, Group::Classic(group))) => (group_id, group),
+                    // A group of another type has become a classic one.
+                    Some((group_id, _)) => (group_id.clone(), Box::new(ClassicGroup::new(group_id))),
+                    None => {
+                        let group_id: Rc<str> = (&*key.group).into();
+                        (group_id.clone(), Box::new(ClassicGroup::new(group_id)))
+                    }
+                };
+                let (group_id, mut group) = group;
+                let changed = group.replay(value);
+                self.groups.insert(group_id.clone(), Group::Classic(group));
+                if self.is_loaded {
+                    let _ = self.classic_operation(&group_id, |operation, _| {
+                        changed.left.iter().for_each(|member_id| operation.cancel_session(member_id));
+                        changed.joined.iter().for_each(|member_id| operation.restart_session(member_id));
+                    });
+                }
+            }
+            GroupRecord::GroupMetadata(key, None) => {
+                if let Some(Group::Classic(_)) = self.groups.get(&*key.group) {
+                    self.remove_classic_group(&key.group);
+                }
+            }
+            GroupRecord::Unknown { .. } => {}
+            GroupRecord::ConsumerGroupMetadata(..)
+            | GroupRecord::ConsumerGroupPartitionMetadata(..)
+            | GroupRecord::ConsumerGroupMemberMetadata(..)
+            | GroupRecord::ConsumerGroupTargetAssignmentMetadata(..)
+            | GroupRecord::ConsumerGroupTargetAssignmentMember(..)
+            | GroupRecord::ConsumerGroupCurrentMemberAssignment(..)
+            | GroupRecord::ConsumerGroupRegularExpression(..) => self.replay_consumer_group(record),
+            GroupRecord::ShareGroupMetadata(..)
+            | GroupRecord::ShareGroupMemberMetadata(..)
+            | GroupRecord::ShareGroupCurrentMemberAssignment(..) => self.replay_share_group(record),
+            GroupRecord::ShareSnapshot(key, value) => self.share.replay_snapshot(key, value.as_ref()),
+            GroupRecord::ShareUpdate(key, value) => self.share.replay_update(key, value.as_ref()),
+            GroupRecord::StreamsGroupMetadata(..)
+            | GroupRecord::StreamsGroupMemberMetadata(..)
+            | GroupRecord::StreamsGroupTargetAssignmentMetadata(..)
+            | GroupRecord::StreamsGroupTargetAssignmentMember(..)
+            | GroupRecord::StreamsGroupCurrentMemberAssignment(..)
+            | GroupRecord::StreamsGroupTopology(..) => self.replay_streams_group(record),
+        }
+        self.account_memory();
+    }
+
+    fn replay_in_transaction(&mut self, record: &GroupRecord<'_>, producer_id: i64) {
+        self.replay_pending_offset(record, producer_id);
+        self.account_memory();
+    }
+
+    fn replay_marker(&mut self, producer_id: i64, is_commit: bool) {
+        self.end_pending_offsets(producer_id, is_commit);
+        self.account_memory();
+    }
+
+    fn loaded(&mut self, now: Now) -> Output {
+        self.advance_clock(now);
+        self.is_loaded = true;
+        let mut output = Output::default();
+        for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
+            self.drop_group_without_content(&group_id);
+            self.start_share_sessions(&group_id);
+            self.start_streams_timers(&group_id);
+            if let Some(Group::Classic(group)) = self.groups.get(&group_id) {
+                let member_ids: Vec<Rc<str>> =
+                    group.members().map(|member| member.member_id.clone()).collect();
+                let max_size = usize::try_from(self.config.group_max_size).unwrap_or(0);
+                output.extend(self.classic_operation(&group_id, |operation, _| {
+                    member_ids.iter().for_each(|member_id| operation.restart_session(member_id));
+                    if member_ids.len() > max_size {
+                        operation.prepare_rebalance("group exceeds group.max.size");
+                    }
+                }));
+            }
+        }
+        output.extend(self.consumer_groups_loaded());
+        self.schedule_topic_id_scan();
+        self.timers
+            .schedule(Timer::OffsetExpiry, now.monotonic + self.config.offsets_retention_check_interval_ms);
+        output
+    }
+
+    fn next_deadline_ms(&self) -> Option<MonotonicMs> {
+        self.timers.next_ms()
+    }
+
+    fn tick(&mut self, now: Now) -> Output {
+        self.advance_clock(now);
+        do_due(self, |this| this.timers.pop_due(now.monotonic), Self::timer_fired)
+    }
+
+    /// Groups go back to where they can go on from.
+    fn append_refused(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
+        self.advance_clock(now);
+        let replies = output.replies.into_iter().map(|(token, reply)| (token, reply.failed(code))).collect();
+        let mut refused = Output { replies, ..Output::default() };
+        for record in &output.records {
+            if let GroupRecord::GroupMetadata(key, Some(_)) = record {
+                refused.extend(self.classic_operation(&key.group, |operation, _| {
+                    operation.group.withdraw_replacement();
+                    if operation.group.state() == ClassicGroupState::CompletingRebalance {
+                        operation.fail_waiting_syncs(code);
+                        operation.prepare_rebalance("failed to store the assignment");
+                    }
+                }));
+            }
+            refused.extend(self.restore_replaced_group(record, code));
+            self.share_append_refused(record);
+        }
+        for timer in [Timer::OffsetExpiry, Timer::DeletedTopics, Timer::TopicIds] {
+            if self.timers.deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now.monotonic) {
+                self.timers.schedule(timer, now.monotonic + REFUSED_REST_MS);
+            }
+        }
+        self.streams_append_refused(&output.records);
+        refused.extend(self.consumer_append_refused(&output.records, code));
+        refused
+    }
+}

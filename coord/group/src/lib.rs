@@ -1,0 +1,46 @@
+//! The group coordinator: groups of all types and their committed offsets.
+//!
+//! | module | owns |
+//! |---|---|
+//! | [`api`] | what goes in and comes out of the coordinator: tokens, contexts, outputs, replies |
+//! | [`record`] | the records of `__consumer_offsets`, in Kafka's formats |
+//! | [`coordinator`] | [`GroupCoordinator`]: one partition of `__consumer_offsets`; replay, timers, dispatch |
+//! | [`either`] | [`Group`]: a name belongs to one group, of any type |
+//! | [`classic`] | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | [`consumer`] | the consumer protocol of KIP-848 |
+//! | [`streams`] | the streams protocol of KIP-1071 |
+//! | `assignment_interval` | the minimum time between two target assignments |
+//! | [`share`] | share groups, and the stored state of their partitions |
+//! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
+//! | [`memory`], `admission`, `table` | memory limits: sizes and pools, the checks of requests, the groups with their sizes |
+//! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
+//! | [`timers`] | deadlines, ordered |
+//!
+//! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. It has two kinds of state. What must survive a
+//! restart changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), live and at load alike. What need not (who waits for an answer, when a session
+//! ends) changes at once. The shell around it appends the records of each [`Output`] as one batch, replays them, and sends answers only
+//! when everything appended so far is durable; so a crash never takes back what somebody has been told.
+
+mod admission;
+pub mod api;
+mod assignment_interval;
+pub mod classic;
+pub mod consumer;
+pub mod coordinator;
+pub mod either;
+#[cfg(test)]
+mod harness;
+mod ids;
+pub mod memory;
+pub mod offsets;
+pub mod queries;
+pub mod record;
+pub mod share;
+pub mod streams;
+mod table;
+pub mod timers;
+
+pub use api::{GroupReply, Now, Output, ReplyToken, RequestContext};
+pub use coordinator::GroupCoordinator;
+pub use either::{Group, GroupType};
+pub use record::{GroupRecord, GroupRecordError};

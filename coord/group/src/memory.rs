@@ -1,0 +1,224 @@
+//! Limits on the memory that clients can make the group coordinators of a shard use.
+//!
+//! Sizes are estimates that include the maps and timers around each item. Replay is never limited, so existing data always loads; only
+//! requests that would add to a full [`Pool`] are rejected.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use coord_base::reserve::{Demand, Holding, Reserve};
+use coord_base::security::Principal;
+use storage::clock::MonotonicMs;
+use tracing::warn;
+
+const LOGGER: &str = "coord::group::memory";
+
+/// Existing members and offsets may grow until a pool holds this multiple of its limit, so that new ones are rejected first.
+const GROWTH_FACTOR: usize = 2;
+/// The shortest time between two warnings about one pool, in ms.
+const WARNING_INTERVAL_MS: i64 = 60_000;
+
+/// A group, without members and offsets.
+pub(super) fn group_bytes(group_id: &str) -> usize {
+    4_096 + 3 * group_id.len()
+}
+
+/// A topic for which a group has offsets.
+pub(super) fn topic_bytes(topic: &str) -> usize {
+    1_024 + topic.len()
+}
+
+/// A committed offset.
+pub(super) fn offset_bytes(metadata: &str) -> usize {
+    160 + metadata.len()
+}
+
+/// An offset of an open transaction, or a commit's record; both hold the names of group and topic.
+pub(super) fn pending_offset_bytes(group_id: &str, topic: &str, metadata: &str) -> usize {
+    512 + group_id.len() + topic.len() + metadata.len()
+}
+
+/// A member with these ids and client names, without its subscription and assignment.
+pub(super) fn member_bytes<'a>(names: impl IntoIterator<Item = &'a str>) -> usize {
+    1_024 + 2 * names.into_iter().map(str::len).sum::<usize>()
+}
+
+/// A member id that was handed out and has not joined yet.
+pub(super) fn pending_member_bytes(member_id: &str) -> usize {
+    256 + member_id.len()
+}
+
+/// One protocol of a classic member.
+pub(super) fn protocol_bytes(name: &str, metadata: &[u8]) -> usize {
+    128 + name.len() + metadata.len()
+}
+
+/// The topic names of a subscription.
+pub(super) fn subscription_bytes(topics: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
+    topics.into_iter().map(|topic| 64 + topic.as_ref().len()).sum()
+}
+
+/// A member's target assignment in a consumer group, and the current assignment that follows it.
+pub(super) fn assignment_bytes(partitions: usize) -> usize {
+    160 * partitions
+}
+
+/// A part of the state with a limit of its own, so that old offsets cannot keep consumers from joining.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pool {
+    /// Groups, their topologies and their committed offsets.
+    Offsets,
+    /// Offsets of open transactions.
+    PendingOffsets,
+    /// Members, pending members, subscriptions and assignments.
+    Members,
+}
+
+impl Pool {
+    /// All pools.
+    pub const ALL: [Pool; 3] = [Pool::Offsets, Pool::PendingOffsets, Pool::Members];
+
+    /// Its name in metrics and logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Pool::Offsets => "offsets",
+            Pool::PendingOffsets => "pending_offsets",
+            Pool::Members => "members",
+        }
+    }
+}
+
+/// Bytes that a request would add to a pool.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Growth {
+    /// For something that does not exist yet.
+    New(usize),
+    /// For a member or offset that exists.
+    Existing(usize),
+}
+
+/// Who asks for memory, and for which group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claimant<'a> {
+    /// None if ACLs are not enforced.
+    pub principal: Option<&'a Principal>,
+    pub group_id: &'a str,
+    /// What the same request has been granted before. The pool does not hold it yet.
+    pub claimed_bytes: usize,
+    /// Whether the memory is normally kept, so that its release need not be credited.
+    pub is_permanent: bool,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: Cell<usize>,
+    reserve: Reserve,
+    rejections: Cell<u64>,
+    next_warning: Cell<Option<MonotonicMs>>,
+}
+
+/// The limits and the usage that the group coordinators of one shard share.
+#[derive(Debug)]
+pub struct GroupMemory {
+    shard_bytes: usize,
+    pools: [Usage; 3],
+}
+
+impl Default for GroupMemory {
+    /// No limits.
+    fn default() -> Self {
+        GroupMemory::new(usize::MAX)
+    }
+}
+
+impl GroupMemory {
+    /// The limits for a shard whose share of the `memory` setting is `shard_bytes`.
+    pub fn new(shard_bytes: usize) -> Self {
+        GroupMemory { shard_bytes, pools: Default::default() }
+    }
+
+    /// The size from which a pool takes nothing new.
+    pub fn limit_bytes(&self, pool: Pool) -> usize {
+        match pool {
+            Pool::Offsets => self.shard_bytes / 8,
+            Pool::Members => self.shard_bytes / 16,
+            Pool::PendingOffsets => self.shard_bytes / 32,
+        }
+    }
+
+    /// The size of a pool.
+    pub fn used_bytes(&self, pool: Pool) -> usize {
+        self.pools[pool as usize].bytes.get()
+    }
+
+    /// How many joins, assignments and offsets were rejected because a pool was full.
+    pub fn rejections(&self, pool: Pool) -> u64 {
+        self.pools[pool as usize].rejections.get()
+    }
+
+    /// Whether the pool or the claimant's reserve has room. A rejection is counted and logged.
+    pub(super) fn admits(
+        &self,
+        pool: Pool,
+        growth: Growth,
+        claimant: Claimant<'_>,
+        holding: impl FnOnce() -> Option<Holding>,
+        now: MonotonicMs,
+    ) -> bool {
+        let Claimant { principal, group_id, claimed_bytes, is_permanent } = claimant;
+        let usage = &self.pools[pool as usize];
+        let (used, limit) = (usage.bytes.get() + claimed_bytes, self.limit_bytes(pool));
+        let (bytes, admitted_up_to) = match growth {
+            Growth::New(bytes) => (bytes, limit),
+            Growth::Existing(bytes) => (bytes, limit * GROWTH_FACTOR),
+        };
+        let size_max = limit * (GROWTH_FACTOR + 1);
+        let credited = (!is_permanent).then_some(group_id);
+        if usage.reserve.admits(
+            principal,
+            Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
+            holding,
+        ) {
+            return true;
+        }
+        usage.rejections.set(usage.rejections.get() + 1);
+        if usage.next_warning.get().is_none_or(|next| now >= next) {
+            usage.next_warning.set(Some(now + WARNING_INTERVAL_MS));
+            warn!(target: LOGGER,
+                pool = pool.name(),
+                used_bytes = usage.bytes.get(),
+                limit_bytes = self.limit_bytes(pool),
+                principal = principal.map(tracing::field::display),
+                group = &group_id[..group_id.floor_char_boundary(255)],
+                "group coordinator memory limit reached: delete unused groups or raise the memory setting"
+            );
+        }
+        false
+    }
+}
+
+/// One coordinator's part of a [`GroupMemory`], released when the coordinator is dropped.
+#[derive(Debug, Default)]
+pub(super) struct MemoryShare {
+    pub shard: Rc<GroupMemory>,
+    bytes: [usize; 3],
+}
+
+impl MemoryShare {
+    pub fn new(shard: Rc<GroupMemory>) -> Self {
+        MemoryShare { shard, bytes: [0; 3] }
+    }
+
+    /// Sets how much of a pool this coordinator uses.
+    pub fn set(&mut self, pool: Pool, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes[pool as usize], bytes);
+        let total = &self.shard.pools[pool as usize].bytes;
+        total.set(total.get() - before + bytes);
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        Pool::ALL.into_iter().for_each(|pool| self.set(pool, 0));
+    }
+}

@@ -1,0 +1,114 @@
+//! OffsetFetch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ErrorCode;
+use protocol::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopics,
+};
+use uuid::Uuid;
+
+use super::store::OffsetAndMetadata;
+use crate::coordinator::GroupCoordinator;
+use crate::either::Group;
+
+impl GroupCoordinator {
+    /// Answers OffsetFetch for one group, in the form that requests have since version 8. Topics `None` means all that have offsets.
+    /// A partition without offset gets -1 and no error; so does every partition of a group that does not exist.
+    ///
+    /// With `require_stable` nobody is told an offset that an open transaction is about to change (KIP-447).
+    pub fn offset_fetch(
+        &self,
+        request: &OffsetFetchRequestGroup<'_>,
+        require_stable: bool,
+    ) -> OffsetFetchResponseGroup<'static> {
+        let group_id = request.group_id.to_string().into();
+        let (member_id, epoch) = (request.member_id.as_deref(), request.member_epoch);
+        let verdict = match self.groups.get(&*request.group_id) {
+            Some(Group::Consumer(group)) => group.validate_offset_fetch(member_id, epoch),
+            Some(Group::Streams(group)) => group.validate_offset_fetch(member_id, epoch),
+            Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
+        };
+        if let Err(code) = verdict {
+            return fetch_error(&request.group_id, code);
+        }
+        let committed = self.offsets.group(&request.group_id);
+        let pending = self.pending.group(&request.group_id).filter(|_| require_stable);
+        let respond_topic = |name: &str, topic_id, partitions: &mut dyn Iterator<Item = i32>| {
+            let committed = committed.and_then(|committed| committed.get(name));
+            let pending = pending.and_then(|pending| pending.get(name));
+            let partitions = partitions.map(|partition| {
+                if pending.is_some_and(|pending| pending.contains_key(&partition)) {
+                    let error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT.code();
+                    return OffsetFetchResponsePartitions { error_code, ..respond(partition, None) };
+                }
+                let offset = committed.and_then(|committed| committed.get(&partition));
+                respond(partition, offset.filter(|offset| self.applies_to(offset, name, topic_id)))
+            });
+            OffsetFetchResponseTopics {
+                name: name.to_owned().into(),
+                topic_id,
+                partitions: partitions.collect(),
+                ..OffsetFetchResponseTopics::default()
+            }
+        };
+        let topics = match &request.topics {
+            Some(topics) => topics
+                .iter()
+                .map(|topic| {
+                    let partitions = &mut topic.partition_indexes.iter().copied();
+                    respond_topic(&topic.name, topic.topic_id, partitions)
+                })
+                .collect(),
+            None => self
+                .partitions_with_offsets(&request.group_id)
+                .into_iter()
+                .map(|(topic, partitions)| {
+                    let is_listed = |partition: &i32| {
+                        let committed = self.offsets.get(&request.group_id, topic, *partition);
+                        let pending = self.pending.get(&request.group_id, topic, *partition);
+                        committed
+                            .into_iter()
+                            .chain(pending)
+                            .any(|offset| self.applies_to(offset, topic, Uuid::nil()))
+                    };
+                    respond_topic(topic, Uuid::nil(), &mut partitions.into_iter().filter(is_listed))
+                })
+                .filter(|topic| !topic.partitions.is_empty())
+                .collect(),
+        };
+        OffsetFetchResponseGroup { group_id, topics, ..OffsetFetchResponseGroup::default() }
+    }
+
+    /// The group's partitions whose offset is committed, or pending.
+    pub(crate) fn partitions_with_offsets(&self, group_id: &str) -> BTreeMap<&str, BTreeSet<i32>> {
+        let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        for (topic, partitions) in self.offsets.group(group_id).into_iter().flatten() {
+            topics.insert(topic, partitions.keys().copied().collect());
+        }
+        for (topic, partitions) in self.pending.group(group_id).into_iter().flatten() {
+            topics.entry(topic).or_default().extend(partitions.keys());
+        }
+        topics
+    }
+}
+
+/// The answer for a group whose offsets cannot be told at all.
+pub fn fetch_error(group_id: &str, code: ErrorCode) -> OffsetFetchResponseGroup<'static> {
+    OffsetFetchResponseGroup {
+        group_id: group_id.to_owned().into(),
+        error_code: code.code(),
+        ..OffsetFetchResponseGroup::default()
+    }
+}
+
+fn respond(partition: i32, offset: Option<&OffsetAndMetadata>) -> OffsetFetchResponsePartitions<'static> {
+    OffsetFetchResponsePartitions {
+        partition_index: partition,
+        committed_offset: offset.map_or(-1, |offset| offset.offset),
+        committed_leader_epoch: offset.map_or(-1, |offset| offset.leader_epoch),
+        metadata: Some(offset.map_or_else(String::new, |offset| offset.metadata.to_string()).into()),
+        ..OffsetFetchResponsePartitions::default()
+    }
+}

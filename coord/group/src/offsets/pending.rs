@@ -1,0 +1,116 @@
+//! Offsets of open transactions (KIP-98): they are committed, or forgotten, when the transaction's marker is replayed.
+//!
+//! Of several offsets for one partition the last one in the log wins, whichever marker comes first, and a commit without a transaction may lie between them.
+//! So they are kept in the order of their records, and an offset that is committed takes away all that lie before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::store::{ByPartition, Footprint, GroupOffsets, OffsetAndMetadata, OffsetKey};
+use crate::memory;
+
+/// What open transactions would commit for one partition, in the order of their records, by producer id. Each has one at most, and there is one at least.
+pub type PendingForPartition = Vec<(i64, OffsetAndMetadata)>;
+
+impl Footprint for PendingForPartition {
+    fn bytes(&self, group_id: &str, topic: &str) -> usize {
+        self.iter().map(|(_, offset)| memory::pending_offset_bytes(group_id, topic, &offset.metadata)).sum()
+    }
+}
+
+/// The offsets of all open transactions.
+#[derive(Debug, Default)]
+pub struct PendingOffsets {
+    offsets: ByPartition<PendingForPartition>,
+    /// The same by producer id.
+    producers: BTreeMap<i64, BTreeSet<OffsetKey>>,
+}
+
+impl PendingOffsets {
+    /// Their estimated size.
+    pub(crate) fn bytes(&self) -> usize {
+        self.offsets.bytes()
+    }
+
+    /// The part of [`bytes`](Self::bytes) that belongs to one group.
+    pub(crate) fn group_bytes(&self, group_id: &str) -> usize {
+        self.offsets.group_bytes(group_id)
+    }
+
+    /// Those of a group, if it has any.
+    pub fn group(&self, group_id: &str) -> Option<&GroupOffsets<PendingForPartition>> {
+        self.offsets.group(group_id)
+    }
+
+    /// All groups that have some.
+    pub fn groups(&self) -> impl Iterator<Item = (&Rc<str>, &GroupOffsets<PendingForPartition>)> {
+        self.offsets.groups()
+    }
+
+    /// Whether an open transaction is about to change the offset.
+    pub fn has(&self, group_id: &str, topic: &str, partition: i32) -> bool {
+        self.offsets.get(group_id, topic, partition).is_some()
+    }
+
+    /// The pending offsets of one partition.
+    pub(super) fn get(
+        &self,
+        group_id: &str,
+        topic: &str,
+        partition: i32,
+    ) -> impl Iterator<Item = &OffsetAndMetadata> {
+        self.offsets.get(group_id, topic, partition).into_iter().flatten().map(|(_, offset)| offset)
+    }
+
+    /// A transaction has an offset for a partition, in place of an earlier one of its own.
+    pub(super) fn add(&mut self, producer_id: i64, key: OffsetKey, offset: OffsetAndMetadata) {
+        let (group_id, topic, partition) = &key;
+        let mut pending = self.offsets.remove(group_id, topic, *partition).unwrap_or_default();
+        pending.retain(|(id, _)| *id != producer_id);
+        pending.push((producer_id, offset));
+        self.offsets.set(group_id, topic, *partition, pending);
+        self.producers.entry(producer_id).or_default().insert(key);
+    }
+
+    /// A record without a transaction has changed the offset, or removed it: nothing before it counts any more.
+    pub(super) fn supersede(&mut self, group_id: &str, topic: &str, partition: i32) {
+        let superseded = self.offsets.remove(group_id, topic, partition).unwrap_or_default();
+        for (producer_id, _) in superseded {
+            self.forget(producer_id, &(group_id.into(), topic.into(), partition));
+        }
+    }
+
+    /// The producer's transaction has ended: the offsets that it commits.
+    pub(super) fn end(&mut self, producer_id: i64, is_commit: bool) -> Vec<(OffsetKey, OffsetAndMetadata)> {
+        let mut committed = Vec::new();
+        for key in self.producers.remove(&producer_id).unwrap_or_default() {
+            let (group_id, topic, partition) = &key;
+            let mut pending =
+                self.offsets.remove(group_id, topic, *partition).expect("listed for the producer");
+            let place = pending.iter().position(|(id, _)| *id == producer_id);
+            let place = place.expect("listed for the producer");
+            let (_, offset) = pending.remove(place);
+            if is_commit {
+                for (earlier, _) in pending.drain(..place) {
+                    self.forget(earlier, &key);
+                }
+            }
+            if !pending.is_empty() {
+                self.offsets.set(group_id, topic, *partition, pending);
+            }
+            if is_commit {
+                committed.push((key, offset));
+            }
+        }
+        committed
+    }
+
+    fn forget(&mut self, producer_id: i64, key: &OffsetKey) {
+        if let Some(keys) = self.producers.get_mut(&producer_id) {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.producers.remove(&producer_id);
+            }
+        }
+    }
+}

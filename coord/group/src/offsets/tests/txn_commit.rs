@@ -1,0 +1,176 @@
+//! TxnOffsetCommit: offsets that count when their transaction is committed.
+
+use std::borrow::Cow;
+
+use protocol::ErrorCode;
+use protocol::messages::ConsumerGroupHeartbeatRequest;
+
+use crate::api::GroupReply;
+use crate::classic::ClassicGroupState;
+use crate::harness::{Commit, GROUP, Harness, Join};
+
+const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+const UNSTABLE: ErrorCode = ErrorCode::UNSTABLE_OFFSET_COMMIT;
+
+fn commit(offset: i64) -> Commit<'static> {
+    Commit { version: 5, offset, ..Commit::default() }
+}
+
+#[test]
+fn an_offset_counts_from_the_marker_on_and_is_unstable_until_then() {
+    let mut harness = Harness::new();
+    harness.commit(&Commit { offset: 1, partition: 1, ..Commit::default() });
+    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE);
+    for harness in [&harness, &harness.reloaded()] {
+        assert_eq!(harness.fetch("topic", 0), -1);
+        assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)]);
+        assert_eq!(harness.fetch_stable(None), [(0, -1, UNSTABLE), (1, 1, ErrorCode::NONE)]);
+    }
+    let mut harness = harness.reloaded();
+    harness.end_transaction(7, true);
+    for harness in [&harness, &harness.reloaded()] {
+        assert_eq!(harness.fetch_stable(None), [(0, 5, ErrorCode::NONE), (1, 1, ErrorCode::NONE)]);
+        let offset = harness.coordinator.offsets().get(GROUP, "topic", 0).unwrap();
+        assert_eq!((offset.leader_epoch, offset.commit_timestamp_ms), (3, 1_000_000));
+    }
+}
+
+#[test]
+fn an_aborted_transaction_leaves_the_offset_as_it_was() {
+    let mut harness = Harness::new();
+    harness.commit(&Commit { offset: 1, ..Commit::default() });
+    harness.commit_in_transaction(7, &commit(5));
+    harness.end_transaction(8, true);
+    assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)], "that was somebody else's marker");
+    harness.end_transaction(7, false);
+    harness.end_transaction(7, true);
+    assert_eq!(harness.fetch_stable(Some(0)), [(0, 1, ErrorCode::NONE)]);
+    assert_eq!(harness.reloaded().fetch("topic", 0), 1);
+}
+
+#[test]
+fn a_repeated_commit_takes_the_place_of_the_one_before() {
+    let mut harness = Harness::new();
+    harness.commit_in_transaction(7, &commit(5));
+    harness.commit_in_transaction(7, &commit(6));
+    harness.end_transaction(7, true);
+    assert_eq!(harness.fetch("topic", 0), 6);
+    assert_eq!(harness.coordinator.offset_count(), 1);
+}
+
+#[test]
+fn members_commit_in_their_generation_and_producers_of_old_do_not_say_which() {
+    let mut harness = Harness::new();
+    let ids = harness.stable_group(2);
+    let member = Commit { member_id: &ids[1], generation_id: 1, ..commit(5) };
+    assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
+    let stale = Commit { generation_id: 0, ..member.clone() };
+    assert_eq!(harness.commit_in_transaction(7, &stale), ErrorCode::ILLEGAL_GENERATION);
+    let stranger = Commit { member_id: "x", ..member.clone() };
+    assert_eq!(harness.commit_in_transaction(7, &stranger), ErrorCode::UNKNOWN_MEMBER_ID);
+    let static_stranger = Commit { instance: Some("i"), ..member };
+    assert_eq!(harness.commit_in_transaction(7, &static_stranger), ErrorCode::UNKNOWN_MEMBER_ID);
+    for version in [0, 2, 5] {
+        assert_eq!(harness.commit_in_transaction(7, &Commit { version, ..commit(5) }), ErrorCode::NONE);
+    }
+    let unknown = Commit { group_id: "unknown", generation_id: 1, member_id: "m", ..commit(5) };
+    assert_eq!(harness.commit_in_transaction(7, &unknown), ErrorCode::ILLEGAL_GENERATION);
+}
+
+#[test]
+fn a_marker_counts_whatever_the_group_does() {
+    let mut harness = Harness::new();
+    let ids = harness.stable_group(2);
+    let member = Commit { member_id: &ids[1], generation_id: 1, ..commit(5) };
+    harness.join(&Join { member_id: &ids[0], ..Join::default() });
+    assert_eq!(harness.state(), ClassicGroupState::PreparingRebalance);
+    assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
+    harness.end_transaction(7, true);
+    assert_eq!(harness.fetch("topic", 0), 5);
+    harness.join(&Join { member_id: &ids[1], ..Join::default() });
+    assert_eq!(harness.state(), ClassicGroupState::CompletingRebalance);
+    let member = Commit { generation_id: 2, offset: 6, ..member };
+    assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE, "unlike a plain commit");
+    harness.end_transaction(7, true);
+    assert_eq!(harness.fetch("topic", 0), 6);
+}
+
+#[test]
+fn members_of_a_consumer_group_commit_in_their_epoch() {
+    let mut harness = Harness::new();
+    let heartbeat = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["topic".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let token =
+        harness.call(1, |coordinator, context| coordinator.consumer_group_heartbeat(context, &heartbeat));
+    let GroupReply::ConsumerGroupHeartbeat(reply) = &harness.replies[&token] else { panic!("a heartbeat") };
+    let member = Commit { member_id: "member", generation_id: reply.member_epoch, ..commit(5) };
+    assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
+    let stale = Commit { generation_id: member.generation_id + 1, ..member.clone() };
+    assert_eq!(harness.commit_in_transaction(7, &stale), ErrorCode::ILLEGAL_GENERATION);
+    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE, "it names no member");
+    assert_eq!(harness.commit_in_transaction(7, &Commit { version: 2, ..commit(6) }), ErrorCode::NONE);
+    assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)]);
+    harness.end_transaction(7, true);
+    assert_eq!(harness.reloaded().fetch_stable(Some(0)), [(0, 6, ErrorCode::NONE)]);
+}
+
+#[test]
+fn what_cannot_be_appended_is_an_error_and_metadata_has_its_limit() {
+    let mut harness = Harness::with(|config| config.offset_metadata_max_bytes = 4);
+    let long = Commit { metadata: "12345", ..commit(5) };
+    assert_eq!(harness.commit_in_transaction(7, &long), ErrorCode::OFFSET_METADATA_TOO_LARGE);
+    harness.refuses = Some(ErrorCode::NOT_COORDINATOR);
+    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(harness.fetch_stable(None), []);
+}
+
+#[test]
+fn neither_offsets_nor_groups_expire_while_a_transaction_is_about_to_change_them() {
+    let mut harness = Harness::new();
+    harness.commit(&commit(1));
+    harness.commit(&Commit { partition: 1, ..commit(1) });
+    harness.commit_in_transaction(7, &commit(5));
+    harness.pass(2 * RETENTION_MS);
+    assert_eq!((harness.fetch("topic", 0), harness.fetch("topic", 1)), (1, -1));
+    harness.end_transaction(7, false);
+    harness.pass(RETENTION_MS);
+    assert!(harness.coordinator.group(GROUP).is_none());
+    harness.commit_in_transaction(7, &commit(5));
+    harness.pass(2 * RETENTION_MS);
+    assert!(harness.coordinator.group(GROUP).is_some(), "it has nothing else");
+    harness.end_transaction(7, true);
+    assert_eq!(harness.fetch("topic", 0), 5);
+}
+
+#[test]
+fn deletes_take_what_is_pending_along() {
+    let mut harness = Harness::new();
+    harness.commit(&commit(1));
+    harness.commit_in_transaction(7, &Commit { partition: 1, ..commit(5) });
+    harness.call(2, |coordinator, context| coordinator.delete_groups(context, &[Cow::Borrowed(GROUP)]));
+    assert!(harness.coordinator.group(GROUP).is_none());
+    harness.end_transaction(7, true);
+    assert_eq!(harness.reloaded().fetch_stable(None), []);
+    harness.commit_in_transaction(7, &commit(5));
+    harness.commit_in_transaction(7, &Commit { topic: "other", ..commit(6) });
+    let output = harness.coordinator.topics_deleted(&["topic"]);
+    harness.carry_out(output);
+    harness.end_transaction(7, true);
+    assert_eq!((harness.fetch("topic", 0), harness.fetch("other", 0)), (-1, 6));
+}
+
+#[test]
+fn a_transaction_cannot_commit_for_an_empty_group_id() {
+    let mut harness = Harness::new();
+    assert_eq!(
+        harness.commit_in_transaction(7, &Commit { group_id: "", ..commit(5) }),
+        ErrorCode::INVALID_GROUP_ID
+    );
+    assert_eq!(harness.coordinator.group_count(), 0);
+}

@@ -1,0 +1,144 @@
+//! TxnOffsetCommit: offsets that are committed with a transaction (KIP-98, KIP-447); replay of its records, and of the markers that end transactions.
+//!
+//! Source: `OffsetMetadataManager.commitTransactionalOffset`, `replayEndTransactionMarker`.
+
+use coord_base::coordinator::Producer;
+use protocol::ErrorCode;
+use protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+
+use super::commit::PartitionCommit;
+use super::store::OffsetAndMetadata;
+use crate::admission::CommitClaim;
+use crate::api::{GroupReply, Output, RequestContext};
+use crate::coordinator::GroupCoordinator;
+use crate::either::Group;
+use crate::record::GroupRecord;
+
+/// Since this version producers say which member of the group they are (KIP-447).
+const NAMES_MEMBER_FROM: i16 = 3;
+/// Since this version producers know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
+const KNOWS_MEMBER_EPOCHS_FROM: i16 = 6;
+
+impl GroupCoordinator {
+    /// TxnOffsetCommit, versions 0-6. That the topics exist, and that the transaction's coordinator knows of the group's partition, is for the caller to
+    /// check.
+    pub fn txn_offset_commit(
+        &mut self,
+        context: &RequestContext<'_>,
+        request: &TxnOffsetCommitRequest<'_>,
+    ) -> Output {
+        self.begin_request(context);
+        let verdict = self.validate_txn_commit(context.api_version, request).map_err(|code| match code {
+            ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND
+                if context.api_version < KNOWS_MEMBER_EPOCHS_FROM =>
+            {
+                ErrorCode::ILLEGAL_GENERATION
+            }
+            code => code,
+        });
+        let mut records = Vec::new();
+        let mut claim = CommitClaim::new(true);
+        let topics = request.topics.iter().map(|topic| {
+            respond(topic, |commit| {
+                verdict?;
+                records.push(self.commit_record(&mut claim, &request.group_id, commit, -1)?);
+                Ok(())
+            })
+        });
+        let topics = topics.collect();
+        let reply = TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() };
+        Output {
+            records,
+            transaction: Some(Producer { id: request.producer_id, epoch: request.producer_epoch }),
+            replies: vec![(context.token, GroupReply::TxnOffsetCommit(reply))],
+            ..Output::default()
+        }
+    }
+
+    fn validate_txn_commit(
+        &self,
+        api_version: i16,
+        request: &TxnOffsetCommitRequest<'_>,
+    ) -> Result<(), ErrorCode> {
+        let (member_id, generation_or_epoch) = (&*request.member_id, request.generation_id);
+        let instance = request.group_instance_id.as_deref();
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
+        });
+        match self.groups.get(&*request.group_id) {
+            _ if request.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(_) if api_version < NAMES_MEMBER_FROM => Ok(()),
+            Some(Group::Classic(group)) => {
+                group.validate_txn_offset_commit(member_id, instance, generation_or_epoch)
+            }
+            Some(Group::Consumer(group)) => group.validate_txn_offset_commit(
+                member_id,
+                instance,
+                generation_or_epoch,
+                self.topics(),
+                partitions,
+            ),
+            Some(Group::Streams(_))
+                if generation_or_epoch == -1 && member_id.is_empty() && instance.is_none() =>
+            {
+                Ok(())
+            }
+            Some(Group::Streams(group)) => {
+                group.validate_offset_commit(member_id, generation_or_epoch, true, partitions)
+            }
+            // Somebody who only keeps offsets here.
+            None if generation_or_epoch < 0 => Ok(()),
+            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        }
+    }
+
+    /// Applies a record of an open transaction.
+    pub(crate) fn replay_pending_offset(&mut self, record: &GroupRecord<'_>, producer_id: i64) {
+        // Kafka writes nothing else in transactions.
+        let GroupRecord::OffsetCommit(key, Some(value)) = record else { return };
+        self.cleanup.settled(&key.group, &key.topic, key.partition);
+        self.found_group(&key.group);
+        let key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
+        self.pending.add(producer_id, key, OffsetAndMetadata::from(value));
+    }
+
+    /// A transaction has ended: its offsets are committed or forgotten, whatever their groups do at present.
+    pub(crate) fn end_pending_offsets(&mut self, producer_id: i64, is_commit: bool) {
+        for ((group_id, topic, partition), offset) in self.pending.end(producer_id, is_commit) {
+            self.found_group(&group_id);
+            self.offsets.set(&group_id, &topic, partition, offset);
+        }
+    }
+}
+
+/// The answer for a topic; `commit` says what becomes of each partition.
+fn respond<'a>(
+    topic: &'a TxnOffsetCommitRequestTopic<'_>,
+    mut commit: impl FnMut(&PartitionCommit<'a>) -> Result<(), ErrorCode>,
+) -> TxnOffsetCommitResponseTopic<'static> {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let outcome = commit(&PartitionCommit {
+            topic: &topic.name,
+            topic_id: topic.topic_id,
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata.as_deref().unwrap_or_default(),
+        });
+        TxnOffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: outcome.err().unwrap_or(ErrorCode::NONE).code(),
+            ..TxnOffsetCommitResponsePartition::default()
+        }
+    });
+    TxnOffsetCommitResponseTopic {
+        name: topic.name.to_string().into(),
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+        ..TxnOffsetCommitResponseTopic::default()
+    }
+}

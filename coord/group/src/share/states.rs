@@ -1,0 +1,272 @@
+//! The durable state of share partitions.
+//!
+//! Each has two keys: a snapshot, and an update with all changes since then. So compaction keeps what is needed, and a fragmented state is not rewritten
+//! for each acknowledgement. A new snapshot is written once the updates together have cost as much as one.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use protocol::ErrorCode;
+use protocol::messages::share_log::{ShareStateKey, ShareStateValue};
+use storage::planted::PlantedBug;
+use storage::{PartitionId, TopicIdPartition};
+use uuid::Uuid;
+
+use super::group::group_record;
+use crate::memory::{Growth, Pool};
+use crate::share::ranges::Ranges;
+use crate::share::state::{Progress, ShareState, StateRequest};
+use crate::{GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken};
+
+/// The estimated memory of a state, with room for [`FREE_RUNS`].
+pub(super) const STATE_BYTES: usize = 512;
+const FREE_RUNS: usize = 4;
+const RUN_BYTES: usize = 48;
+
+#[derive(Debug)]
+struct Stored {
+    state: ShareState,
+    /// The changes since the snapshot.
+    update: Ranges<Progress>,
+    /// The runs of all updates since the snapshot.
+    written_runs: usize,
+    /// Partitions of the topic from this index on were added after the group began to consume it. They start at offset 0, so that no record is skipped.
+    first_added: i32,
+}
+
+impl Stored {
+    fn bytes(&self) -> usize {
+        STATE_BYTES + RUN_BYTES * self.state.records.run_count().saturating_sub(FREE_RUNS)
+    }
+}
+
+/// The share partitions of one coordinator's groups.
+#[derive(Debug, Default)]
+pub struct ShareStates {
+    groups: BTreeMap<Rc<str>, BTreeMap<TopicIdPartition, Stored>>,
+    pub(crate) bytes: usize,
+}
+
+impl ShareStates {
+    /// The groups that have any.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.groups.keys().map(|id| &**id)
+    }
+
+    /// Those of one group.
+    pub fn of_group(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = (TopicIdPartition, &ShareState)> + use<'_> {
+        self.groups.get(group_id).into_iter().flatten().map(|(id, stored)| (*id, &stored.state))
+    }
+
+    fn get(&self, group_id: &str, id: TopicIdPartition) -> Option<&Stored> {
+        self.groups.get(group_id)?.get(&id)
+    }
+
+    /// All states of one group and topic have the same.
+    pub(super) fn first_added(&self, group_id: &str, topic_id: Uuid) -> Option<i32> {
+        let id = |index| TopicIdPartition::new(topic_id, PartitionId(index));
+        Some(self.groups.get(group_id)?.range(id(0)..=id(i32::MAX)).next()?.1.first_added)
+    }
+
+    pub(super) fn contains(&self, group_id: &str, id: TopicIdPartition) -> bool {
+        self.get(group_id, id).is_some()
+    }
+
+    pub(crate) fn replay_snapshot(&mut self, key: &ShareStateKey<'_>, value: Option<&ShareStateValue<'_>>) {
+        let partitions = self.groups.entry((*key.group_id).into()).or_default();
+        let stored = value.map(|value| Stored {
+            state: ShareState::from_value(value),
+            update: Ranges::new(0),
+            written_runs: 0,
+            first_added: value.first_added,
+        });
+        self.bytes += stored.as_ref().map_or(0, Stored::bytes);
+        let replaced = match stored {
+            Some(stored) => partitions.insert(partition_of(key), stored),
+            None => partitions.remove(&partition_of(key)),
+        };
+        self.bytes -= replaced.as_ref().map_or(0, Stored::bytes);
+        if partitions.is_empty() {
+            self.groups.remove(&*key.group_id);
+        }
+    }
+
+    pub(crate) fn replay_update(&mut self, key: &ShareStateKey<'_>, value: Option<&ShareStateValue<'_>>) {
+        let stored =
+            self.groups.get_mut(&*key.group_id).and_then(|partitions| partitions.get_mut(&partition_of(key)));
+        // Compaction has removed the snapshot of an obsolete update.
+        let Some((stored, value)) =
+            stored.zip(value).filter(|(stored, value)| stored.state.token == value.token)
+        else {
+            return;
+        };
+        self.bytes -= stored.bytes();
+        stored.update = ShareState::from_value(value).records;
+        stored.written_runs += stored.update.run_count();
+        stored.state.records.merge(&stored.update);
+        self.bytes += stored.bytes();
+    }
+
+    pub(super) fn tombstones(
+        &self,
+        group_id: &str,
+        is_removed: impl Fn(TopicIdPartition) -> bool,
+    ) -> Vec<GroupRecord<'static>> {
+        let keys = self.of_group(group_id).filter(|(id, _)| is_removed(*id)).map(|(id, _)| key(group_id, id));
+        keys.flat_map(|key| {
+            [GroupRecord::ShareSnapshot(key.clone(), None), GroupRecord::ShareUpdate(key, None)]
+        })
+        .collect()
+    }
+}
+
+fn key(group_id: &str, id: TopicIdPartition) -> ShareStateKey<'static> {
+    ShareStateKey { group_id: group_id.to_owned().into(), topic_id: id.topic_id, partition: id.partition.0 }
+}
+
+fn partition_of(key: &ShareStateKey<'_>) -> TopicIdPartition {
+    TopicIdPartition::new(key.topic_id, PartitionId(key.partition))
+}
+
+pub(super) fn snapshot(
+    group_id: &str,
+    id: TopicIdPartition,
+    state: &ShareState,
+    first_added: i32,
+) -> GroupRecord<'static> {
+    GroupRecord::ShareSnapshot(key(group_id, id), Some(ShareStateValue { first_added, ..state.to_value() }))
+}
+
+impl GroupCoordinator {
+    /// The share partitions of all groups.
+    pub fn share_states(&self) -> &ShareStates {
+        &self.share
+    }
+
+    /// Serves a partition's leader.
+    pub fn share_state(
+        &mut self,
+        (group_id, id): (&str, TopicIdPartition),
+        request: StateRequest,
+        now: Now,
+        token: ReplyToken,
+    ) -> Output {
+        self.advance_clock(now);
+        let mut records = Vec::new();
+        let reply = match request {
+            StateRequest::Load { initial, checked_epoch, epoch_end } => {
+                self.load_share_state(group_id, id, initial, (checked_epoch, epoch_end)).inspect(|state| {
+                    records.extend(
+                        (state.token != 0)
+                            .then(|| snapshot(group_id, id, state, self.first_added(group_id, id))),
+                    )
+                })
+            }
+            StateRequest::Write(changes) => {
+                self.write_share_state(group_id, id, &changes.records, changes.token).map(|record| {
+                    records.extend(record);
+                    ShareState::default()
+                })
+            }
+        };
+        Output { records, ..Output::reply(token, GroupReply::ShareState(reply)) }
+    }
+
+    fn first_added(&self, group_id: &str, id: TopicIdPartition) -> i32 {
+        let partition_count =
+            || Some(self.topics().topic(self.topics().name(id.topic_id)?)?.partition_count as i32);
+        self.share.first_added(group_id, id.topic_id).or_else(partition_count).unwrap_or(0)
+    }
+
+    pub(super) fn new_share_token(&mut self) -> i64 {
+        self.ids.uuid().as_u64_pair().1 as i64 | 1
+    }
+
+    fn load_share_state(
+        &mut self,
+        group_id: &str,
+        id: TopicIdPartition,
+        initial: ShareState,
+        (checked_epoch, epoch_end): (i32, i64),
+    ) -> Result<ShareState, ErrorCode> {
+        let mut records = match self.share.get(group_id, id).map(|stored| &stored.state) {
+            Some(state) if state.leader_epoch > initial.leader_epoch => {
+                return Err(ErrorCode::FENCED_LEADER_EPOCH);
+            }
+            Some(state) => {
+                let leader_epoch =
+                    if state.leader_epoch < 0 { initial.leader_epoch } else { state.leader_epoch };
+                if leader_epoch != checked_epoch {
+                    return Ok(ShareState { leader_epoch, ..ShareState::default() });
+                }
+                state.records.clone()
+            }
+            None => {
+                let group = self.share_group(group_id).ok().zip(self.topics().name(id.topic_id));
+                if !group.is_some_and(|(group, topic)| group.is_subscribed_to(topic)) {
+                    return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+                } else if !self.admits(Pool::Offsets, Growth::Existing(STATE_BYTES), group_id) {
+                    return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+                }
+                if id.partition.0 >= self.first_added(group_id, id) {
+                    Ranges::new(0)
+                } else {
+                    initial.records
+                }
+            }
+        };
+        records.truncate(epoch_end);
+        Ok(ShareState { token: self.new_share_token(), leader_epoch: initial.leader_epoch, records })
+    }
+
+    fn write_share_state(
+        &self,
+        group_id: &str,
+        id: TopicIdPartition,
+        changes: &Ranges<Progress>,
+        token: i64,
+    ) -> Result<Option<GroupRecord<'static>>, ErrorCode> {
+        let planted = self.config.planted;
+        let stored = self
+            .share
+            .get(group_id, id)
+            .filter(|stored| stored.state.token == token || planted.has(PlantedBug::ShareWriterNotFenced));
+        let Stored { state, update, written_runs, first_added } =
+            stored.ok_or(ErrorCode::FENCED_STATE_EPOCH)?;
+        if changes.end() <= state.records.start() {
+            return Ok(None);
+        }
+        let merged = |mut records: Ranges<Progress>| {
+            records.merge(changes);
+            ShareState { records, ..*state }
+        };
+        let after = merged(state.records.clone());
+        let added_runs = after.records.run_count().saturating_sub(state.records.run_count().max(FREE_RUNS));
+        if added_runs > 0 && !self.admits(Pool::Offsets, Growth::Existing(added_runs * RUN_BYTES), group_id) {
+            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
+        let update = merged(if planted.has(PlantedBug::ShareUpdateNotCumulative) {
+            Ranges::new(0)
+        } else {
+            update.clone()
+        });
+        Ok(Some(match after.records.run_count() <= written_runs + update.records.run_count() {
+            true => snapshot(group_id, id, &after, *first_added),
+            false => GroupRecord::ShareUpdate(key(group_id, id), Some(update.to_value())),
+        }))
+    }
+
+    /// The records that delete an empty share group.
+    pub(crate) fn share_group_tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
+        records.extend(self.share.tombstones(group_id, |_| true));
+        records.push(group_record(group_id, None));
+    }
+
+    /// The records that remove a group's state of deleted topics. Nothing else of a share group expires.
+    pub(crate) fn obsolete_share_states(&self, group_id: &str) -> Vec<GroupRecord<'static>> {
+        self.share.tombstones(group_id, |id| self.topics().is_deleted(id.topic_id))
+    }
+}

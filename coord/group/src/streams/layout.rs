@@ -1,0 +1,184 @@
+//! Task counts and the partition counts of internal topics: a pure function of a topology and the cluster's topics.
+
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::rc::Rc;
+
+use super::tasks::{MAX_TASKS, TaskId};
+use super::topology::{Subtopology, Topology};
+use super::validate::invalid_topology;
+use crate::consumer::TopicsView;
+use crate::consumer::refusal::Refusal;
+
+/// How many topics a message names.
+const LISTED_TOPICS: usize = 5;
+
+type Counts = BTreeMap<Rc<str>, usize>;
+
+/// Why no tasks can be assigned.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Problem {
+    MissingSources(BTreeSet<Rc<str>>),
+    IncorrectlyPartitioned(String),
+    MissingInternalTopics(BTreeSet<Rc<str>>),
+}
+
+/// The counts are empty if sources are missing or incorrectly partitioned.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// The version of the topics that it was computed from.
+    pub topics_version: i64,
+    pub metadata_hash: i64,
+    /// By subtopology.
+    pub task_counts: Counts,
+    /// By topic.
+    pub partition_counts: Counts,
+    pub problem: Option<Problem>,
+}
+
+impl Layout {
+    pub fn new(topology: &Topology, topics: &TopicsView) -> Self {
+        let layout = size(topology, topics)
+            .unwrap_or_else(|problem| Layout { problem: Some(problem), ..Layout::default() });
+        Layout {
+            topics_version: topics.version(),
+            metadata_hash: topics.metadata_hash(topology.topics()),
+            ..layout
+        }
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.problem.is_none()
+    }
+
+    pub fn has(&self, task: &TaskId) -> bool {
+        self.task_counts
+            .get(&task.subtopology)
+            .is_some_and(|count| (0..*count as i32).contains(&task.partition))
+    }
+}
+
+/// Rejects a topology with a repartition topic that no source feeds. Other cycles are legal: foreign-key joins have one.
+pub(super) fn check_resolvable(topology: &Topology) -> Result<(), Refusal> {
+    let counts = propagate(topology, |_| 1);
+    match topology.readers.keys().find(|topic| !counts.contains_key(*topic)) {
+        Some(topic) => Err(invalid_topology(format!(
+            "Cannot derive the partition count of repartition topic {topic}: it has no writer, or only writers in a cycle."
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
+    let existing = |name: &str| topics.topic(name).map(|topic| topic.partition_count);
+    let sources = topology.subtopologies.values().flat_map(|subtopology| &subtopology.sources);
+    let missing: BTreeSet<_> = sources.filter(|name| existing(name).is_none()).cloned().collect();
+    if !missing.is_empty() {
+        return Err(Problem::MissingSources(missing));
+    }
+    let mut partition_counts = propagate(topology, |name| existing(name).unwrap_or(0));
+    let mut task_counts = Counts::new();
+    let input_counts: BTreeSet<usize> = partition_counts.values().copied().collect();
+    for (id, subtopology) in &topology.subtopologies {
+        // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must stay usable.
+        // Streams always sets configs, so a topic without any was auto-created by a producer, with an arbitrary count.
+        let flexible = subtopology.repartition_sources.iter().filter(|(_, topic)| topic.partitions.is_none());
+        partition_counts.extend(flexible.filter_map(|(name, _)| {
+            let count = topics.topic(name).filter(|topic| topic.has_configs)?.partition_count;
+            input_counts.contains(&count).then(|| (name.clone(), count))
+        }));
+        copartition(subtopology, &mut partition_counts)?;
+        let tasks = subtopology.inputs().filter_map(|name| partition_counts.get(name)).max();
+        task_counts.insert(id.clone(), tasks.copied().unwrap_or(0));
+    }
+    let total: usize = task_counts.values().sum();
+    if total > MAX_TASKS {
+        return Err(Problem::IncorrectlyPartitioned(format!(
+            "The topology has {total} tasks; the limit is {MAX_TASKS}."
+        )));
+    }
+    for (id, subtopology) in &topology.subtopologies {
+        for changelog in subtopology.changelogs.keys() {
+            let count = partition_counts.entry(changelog.clone()).or_default();
+            *count = task_counts[id].max(*count);
+        }
+    }
+    let mut missing = BTreeSet::new();
+    for (name, &needed) in &partition_counts {
+        match existing(name) {
+            Some(found) if found == needed => {}
+            Some(found) => {
+                return Err(Problem::IncorrectlyPartitioned(format!(
+                    "Internal topic {name} has {found} partitions, but needs {needed}."
+                )));
+            }
+            None => {
+                missing.insert(name.clone());
+            }
+        }
+    }
+    let problem = (!missing.is_empty()).then_some(Problem::MissingInternalTopics(missing));
+    Ok(Layout { task_counts, partition_counts, problem, ..Layout::default() })
+}
+
+/// The partition counts of all inputs. A repartition topic without a fixed count takes the largest count among the inputs of its writers.
+/// The largest counts spread first, so each subtopology is visited once.
+fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Counts {
+    let mut counts = Counts::new();
+    for subtopology in topology.subtopologies.values() {
+        counts.extend(subtopology.sources.iter().map(|name| (name.clone(), source_count(name))));
+        counts.extend(
+            subtopology
+                .repartition_sources
+                .iter()
+                .filter_map(|(name, topic)| Some((name.clone(), topic.partitions?))),
+        );
+    }
+    let mut queue: BinaryHeap<_> =
+        counts.iter().map(|(name, count)| (*count, &topology.readers[name])).collect();
+    let mut visited = BTreeSet::new();
+    while let Some((count, id)) = queue.pop() {
+        if !visited.insert(id) {
+            continue;
+        }
+        for sink in &topology.subtopologies[id].repartition_sinks {
+            if let Some(reader) = topology.readers.get(sink).filter(|_| !counts.contains_key(sink)) {
+                counts.insert(sink.clone(), count);
+                queue.push((count, reader));
+            }
+        }
+    }
+    counts
+}
+
+/// Gives flexible repartition topics the count of the topics that they are joined with, and checks that those agree.
+fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Problem> {
+    let is_flexible = |name: &str| {
+        subtopology.repartition_sources.get(name).is_some_and(|topic| topic.partitions.is_none())
+    };
+    for group in &subtopology.copartition_groups {
+        // A fixed count wins, or else the largest.
+        if let Some((_, count)) =
+            group.iter().filter_map(|name| Some((!is_flexible(name), *counts.get(name)?))).max()
+        {
+            counts.extend(group.iter().filter(|name| is_flexible(name)).map(|name| (name.clone(), count)));
+        }
+    }
+    for group in &subtopology.copartition_groups {
+        let sized = || group.iter().filter_map(|name| counts.get_key_value(name));
+        if let Some(((a, of_a), (b, of_b))) = sized().zip(sized().skip(1)).find(|(a, b)| a.1 != b.1) {
+            return Err(Problem::IncorrectlyPartitioned(format!(
+                "Topics {a} and {b} must be copartitioned, but have {of_a} and {of_b} partitions."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The first few names, for a message.
+pub(super) fn summarize(names: &BTreeSet<Rc<str>>) -> String {
+    let listed = names.iter().take(LISTED_TOPICS).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(LISTED_TOPICS) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}

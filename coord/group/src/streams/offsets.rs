@@ -1,0 +1,46 @@
+//! Which members of a streams group may commit and fetch offsets.
+
+use protocol::ErrorCode;
+
+use super::group::StreamsGroup;
+use super::tasks::TaskId;
+
+impl StreamsGroup {
+    /// Whether a member may commit offsets of `partitions`. It may use an older epoch for tasks that have been active on it since then
+    /// (KIP-1251), so that a rebalance does not abort their transactions. A negative epoch is an administrator's, who may while the group
+    /// is empty. `knows_member_epochs` is false for request versions that cannot report a stale epoch.
+    pub(crate) fn validate_offset_commit<'p>(
+        &self,
+        member_id: &str,
+        epoch: i32,
+        knows_member_epochs: bool,
+        mut partitions: impl Iterator<Item = (&'p str, i32)>,
+    ) -> Result<(), ErrorCode> {
+        if epoch < 0 && self.is_empty() {
+            return Ok(());
+        }
+        let current = &self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?.current;
+        if !knows_member_epochs {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        let is_owned_since = |(topic, partition): (&str, i32)| {
+            let task =
+                self.topology.readers.get(topic).map(|id| TaskId { subtopology: id.clone(), partition });
+            task.and_then(|task| current.assignment_epochs.get(&task))
+                .is_some_and(|assigned_at| *assigned_at <= epoch)
+        };
+        let is_valid =
+            epoch == current.member_epoch || (epoch < current.member_epoch && partitions.all(is_owned_since));
+        is_valid.then_some(()).ok_or(ErrorCode::STALE_MEMBER_EPOCH)
+    }
+
+    /// A member fetches with its current epoch, and other clients without a member id and epoch.
+    pub(crate) fn validate_offset_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
+        let member_id = member_id.unwrap_or_default();
+        if member_id.is_empty() && epoch < 0 {
+            return Ok(());
+        }
+        let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        (epoch == member.current.member_epoch).then_some(()).ok_or(ErrorCode::STALE_MEMBER_EPOCH)
+    }
+}

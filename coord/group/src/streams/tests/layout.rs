@@ -1,0 +1,85 @@
+//! Partition and task counts.
+
+use super::*;
+use crate::streams::layout::{Layout, Problem, check_resolvable};
+use crate::streams::{records, topology};
+
+/// The task count of each subtopology, or why the topics are incorrectly partitioned.
+fn task_counts(
+    subtopologies: &[Subtopology<'static>],
+    topics: &[(&str, usize)],
+) -> Result<Vec<usize>, String> {
+    let value =
+        records::topology_value(&Topology { subtopologies: subtopologies.to_vec(), ..Default::default() });
+    let topology = topology::Topology::from_value(&value);
+    check_resolvable(&topology).unwrap();
+    let layout = Layout::new(&topology, &topics_view(1, topics));
+    match layout.problem {
+        Some(Problem::IncorrectlyPartitioned(detail)) => Err(detail),
+        _ => Ok(layout.task_counts.into_values().collect()),
+    }
+}
+
+fn copartitioned(subtopology: Subtopology<'static>) -> Subtopology<'static> {
+    let group = CopartitionGroup {
+        source_topics: (0..subtopology.source_topics.len() as i16).collect(),
+        repartition_source_topics: (0..subtopology.repartition_source_topics.len() as i16).collect(),
+        ..Default::default()
+    };
+    Subtopology { copartition_groups: vec![group], ..subtopology }
+}
+
+#[test]
+fn a_repartition_topic_follows_its_largest_writer_unless_its_count_is_fixed() {
+    let mut chain = [
+        subtopology("0", &[], &["s"], &[]),
+        subtopology("1", &[], &["r"], &["s"]),
+        subtopology("2", &["a"], &[], &["r"]),
+        subtopology("3", &["b", "c"], &[], &["r"]),
+    ];
+    let topics = [("a", 2), ("b", 1), ("c", 5)];
+    assert_eq!(task_counts(&chain, &topics), Ok(vec![5, 5, 2, 5]));
+    chain[1].repartition_source_topics[0].partitions = 3;
+    assert_eq!(task_counts(&chain, &topics), Ok(vec![3, 3, 2, 5]));
+    chain[1].repartition_source_topics[0].partitions = i32::MAX;
+    assert!(task_counts(&chain, &topics).unwrap_err().contains("the limit is 20000"));
+}
+
+#[test]
+fn the_cycle_of_a_foreign_key_join_follows_its_two_tables() {
+    let join = [
+        subtopology("0", &["left"], &["response"], &["request"]),
+        subtopology("1", &["right"], &["request"], &["response"]),
+    ];
+    assert_eq!(task_counts(&join.map(copartitioned), &[("left", 2), ("right", 6)]), Ok(vec![2, 6]));
+}
+
+#[test]
+fn copartitioned_sources_must_agree() {
+    let error = task_counts(&[copartitioned(subtopology("0", &["a", "b"], &[], &[]))], &[("a", 2), ("b", 3)]);
+    assert_eq!(error.unwrap_err(), "Topics a and b must be copartitioned, but have 2 and 3 partitions.");
+}
+
+#[test]
+fn an_existing_repartition_topic_may_have_the_count_of_any_input() {
+    let merge = [subtopology("0", &["a", "b"], &[], &["r"]), subtopology("1", &[], &["r"], &[])];
+    let with = |count| task_counts(&merge, &[("a", 2), ("b", 4), ("r", count)]);
+    assert_eq!(with(2), Ok(vec![4, 2]));
+    assert_eq!(with(1).unwrap_err(), "Internal topic r has 1 partitions, but needs 4.");
+}
+
+#[test]
+fn a_changelog_must_match_its_tasks() {
+    let counts = task_counts(&word_count().subtopologies, &[("topic", 2), ("words", 2), ("changelog", 4)]);
+    assert_eq!(counts.unwrap_err(), "Internal topic changelog has 4 partitions, but needs 2.");
+}
+
+#[test]
+fn an_auto_created_repartition_topic_does_not_decide_the_count() {
+    let merge = [
+        subtopology("0", &["a", "b"], &[], &["auto-created"]),
+        subtopology("1", &[], &["auto-created"], &[]),
+    ];
+    let counts = task_counts(&merge, &[("a", 1), ("b", 4), ("auto-created", 1)]);
+    assert_eq!(counts.unwrap_err(), "Internal topic auto-created has 1 partitions, but needs 4.");
+}

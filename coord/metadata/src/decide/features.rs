@@ -1,0 +1,217 @@
+//! Levels of features that hold for the whole cluster (KIP-584, KIP-1022).
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use coord_base::error::CoordError;
+use coord_base::types::BrokerId;
+use storage::data_dir::FormatVersion;
+
+use super::Decision;
+use crate::image::MetadataImage;
+use crate::record::MetadataRecord;
+
+/// A feature that this broker knows, with the levels that it can work at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SupportedFeature {
+    /// Its name.
+    pub name: &'static str,
+    /// The lowest level; 0 is "off".
+    pub min_level: i16,
+    /// The highest level, which a new cluster starts with.
+    pub max_level: i16,
+    /// The highest level in format version 1, in which nodes may run an older release.
+    pub max_level_in_format_1: i16,
+}
+
+impl SupportedFeature {
+    const fn new(name: &'static str, levels: RangeInclusive<i16>, max_level_in_format_1: i16) -> Self {
+        SupportedFeature { name, min_level: *levels.start(), max_level: *levels.end(), max_level_in_format_1 }
+    }
+
+    /// The level of a feature that has only one. It is reported for Kafka's tools, and never stored.
+    pub fn fixed_level(&self) -> Option<i16> {
+        (self.min_level == self.max_level).then_some(self.max_level)
+    }
+}
+
+/// From 1 on the metadata may have users, access control lists and quotas, and from 2 on ACLs for subnets. Kafka has no such feature; its clients take any name.
+pub const SECURITY_VERSION: &str = "security.version";
+
+/// The cluster's [`FormatVersion`]. Kafka has no such feature.
+pub const FORMAT_VERSION: &str = "format.version";
+
+/// All features, sorted by name.
+pub static FEATURES: &[SupportedFeature] = &[
+    SupportedFeature::new("eligible.leader.replicas.version", 1..=1, 1),
+    SupportedFeature::new(FORMAT_VERSION, 1..=FormatVersion::NEWEST.0 as i16, 1),
+    SupportedFeature::new("group.version", 0..=1, 1),
+    SupportedFeature::new("kraft.version", 1..=1, 1),
+    // Kafka's 4.4-IV2.
+    SupportedFeature::new("metadata.version", 33..=33, 33),
+    SupportedFeature::new(SECURITY_VERSION, 0..=2, 1),
+    SupportedFeature::new("share.version", 0..=2, 0),
+    SupportedFeature::new("streams.version", 0..=1, 0),
+    SupportedFeature::new("transaction.version", 0..=2, 2),
+];
+
+/// The cluster's levels by name, including the fixed ones.
+pub fn finalized_levels(image: &MetadataImage) -> BTreeMap<&str, i16> {
+    let fixed = FEATURES.iter().filter_map(|feature| Some((feature.name, feature.fixed_level()?)));
+    image.features().iter().map(|(name, level)| (name.as_str(), *level)).chain(fixed).collect()
+}
+
+/// The error message for metadata that an older release would misread or ignore.
+pub fn requires_format_2(subject: &str) -> String {
+    format!(
+        "{subject} requires {FORMAT_VERSION} 2: upgrade all nodes, then run 'brokerctl cluster finalize'."
+    )
+}
+
+/// What may happen to a level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpgradeType {
+    /// It may rise.
+    Upgrade,
+    /// It may sink, if nothing is lost by that.
+    SafeDowngrade,
+    /// It may sink.
+    UnsafeDowngrade,
+    /// Of this number nobody knows what it means.
+    Unknown(i8),
+}
+
+impl UpgradeType {
+    /// The type of this number in requests.
+    pub fn from_wire(number: i8) -> Self {
+        match number {
+            1 => UpgradeType::Upgrade,
+            2 => UpgradeType::SafeDowngrade,
+            3 => UpgradeType::UnsafeDowngrade,
+            other => UpgradeType::Unknown(other),
+        }
+    }
+}
+
+/// The level that a feature shall have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FeatureUpdate {
+    /// Its name.
+    pub name: String,
+    /// The new level.
+    pub level: i16,
+    /// What may happen.
+    pub upgrade_type: UpgradeType,
+}
+
+/// Changes the levels of features: all that are named, or none.
+///
+/// # Errors
+/// INVALID_UPDATE_VERSION of the first feature that cannot have its level.
+pub fn update_features(
+    image: &MetadataImage,
+    updates: &[FeatureUpdate],
+    controller: BrokerId,
+    validate_only: bool,
+) -> Result<Decision<()>, CoordError> {
+    let mut records = Vec::new();
+    let (mut levels, mut format) = (finalized_levels(image), image.format_version());
+    // Other levels depend on the format version.
+    let (first, others): (Vec<_>, Vec<_>) = updates.iter().partition(|update| update.name == FORMAT_VERSION);
+    for update in first.into_iter().chain(others) {
+        let current = levels.insert(&update.name, update.level).unwrap_or(0);
+        check(update, current, format, controller).map_err(|problem| {
+            CoordError::InvalidUpdateVersion(format!(
+                "Invalid update version {} for feature {}. {problem}",
+                update.level, update.name
+            ))
+        })?;
+        if update.name == FORMAT_VERSION {
+            format = FormatVersion::from_level(update.level);
+        }
+        if update.level != current {
+            records.push(MetadataRecord::FeatureLevel { feature: update.name.clone(), level: update.level });
+        }
+    }
+    if validate_only {
+        records.clear();
+    }
+    Ok(Decision { records, reply: () })
+}
+
+fn check(
+    update: &FeatureUpdate,
+    current: i16,
+    format: FormatVersion,
+    controller: BrokerId,
+) -> Result<(), String> {
+    if let UpgradeType::Unknown(_) = update.upgrade_type {
+        return Err("The controller does not support the given upgrade type.".to_owned());
+    }
+    if update.level < 0 {
+        return Err("A feature version cannot be less than 0.".to_owned());
+    }
+    let feature = FEATURES
+        .iter()
+        .find(|feature| feature.name == update.name)
+        .ok_or_else(|| format!("Local controller {controller} does not support this feature."))?;
+    if !(feature.min_level..=feature.max_level).contains(&update.level) {
+        return Err(format!(
+            "Local controller {controller} only supports versions {}-{}",
+            feature.min_level, feature.max_level
+        ));
+    }
+    if update.name != FORMAT_VERSION
+        && update.level > feature.max_level_in_format_1
+        && format < FormatVersion::V2
+    {
+        return Err(requires_format_2("This level"));
+    }
+    match update.upgrade_type {
+        _ if update.name == FORMAT_VERSION && update.level < current => {
+            Err("The format version cannot be downgraded.".to_owned())
+        }
+        UpgradeType::Upgrade if update.level < current => {
+            let text = "Can't downgrade the version of this feature without setting the upgrade type to either safe or \
+                        unsafe downgrade.";
+            Err(text.to_owned())
+        }
+        UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if update.level > current => {
+            Err("Can't downgrade to a newer version.".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of records that these upgrades write in a cluster of format version 1.
+    fn upgrade(levels: &[(&str, i16)]) -> Result<usize, String> {
+        let update = |&(name, level): &(&str, i16)| FeatureUpdate {
+            name: name.to_owned(),
+            level,
+            upgrade_type: UpgradeType::Upgrade,
+        };
+        let updates: Vec<_> = levels.iter().map(update).collect();
+        let decision = update_features(&MetadataImage::new(), &updates, BrokerId(1), false);
+        decision.map(|decision| decision.records.len()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn levels_that_older_releases_lack_require_format_version_2() {
+        for level in [("share.version", 1), ("streams.version", 1), (SECURITY_VERSION, 2)] {
+            assert!(upgrade(&[level]).unwrap_err().contains("brokerctl cluster finalize"), "{level:?}");
+            assert_eq!(upgrade(&[level, (FORMAT_VERSION, 2)]), Ok(2));
+            assert!(upgrade(&[(FORMAT_VERSION, 2), level, (FORMAT_VERSION, 1)]).is_err());
+        }
+        assert_eq!(upgrade(&[(SECURITY_VERSION, 1), ("transaction.version", 2)]), Ok(2));
+    }
+
+    #[test]
+    fn fixed_levels_are_accepted_but_not_stored() {
+        assert_eq!(upgrade(&[("metadata.version", 33), ("kraft.version", 1)]), Ok(0));
+        assert!(upgrade(&[("metadata.version", 34)]).unwrap_err().contains("only supports versions 33-33"));
+    }
+}

@@ -1,0 +1,211 @@
+//! Grows the internal topics with the cluster.
+//!
+//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in format version 1 a replica that is being added
+//! counts toward the effective `min.insync.replicas`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord_base::types::BrokerId;
+
+use super::{ClusterView, Decision};
+use crate::image::TopicImage;
+use crate::record::MetadataRecord;
+
+/// What an internal topic has in a cluster with enough brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InternalTopic {
+    /// The topic's name.
+    pub name: &'static str,
+    /// Its replication factor.
+    pub replication_factor: usize,
+    /// Its `min.insync.replicas`; `None` if it uses the cluster's default.
+    pub min_insync_replicas: Option<usize>,
+}
+
+/// Starts the next reassignments for internal topics that have too few replicas. Replies with the names of these topics.
+pub fn grow_internal_topics(
+    view: ClusterView<'_>,
+    wanted: &[InternalTopic],
+    full: &BTreeSet<BrokerId>,
+) -> Decision<Vec<&'static str>> {
+    let mut decision = Decision::unchanged(Vec::new());
+    for wanted in wanted {
+        if let Some(records) = view.image.topic(wanted.name).and_then(|topic| grow(view, topic, wanted, full))
+        {
+            decision.records.extend(records);
+            decision.reply.push(wanted.name);
+        }
+    }
+    decision
+}
+
+fn grow(
+    view: ClusterView<'_>,
+    topic: &TopicImage,
+    wanted: &InternalTopic,
+    full: &BTreeSet<BrokerId>,
+) -> Option<Vec<MetadataRecord>> {
+    let canceled = cancel_abandoned(view, topic);
+    if !canceled.is_empty() {
+        return Some(canceled);
+    }
+    let factor = topic.partitions.iter().map(|state| state.replicas.len()).min()?;
+    let is_unsettled = topic
+        .partitions
+        .iter()
+        .any(|state| state.is_reassigning() || !state.leader.is_some() || state.has_only_damaged_copies());
+    if factor >= wanted.replication_factor || is_unsettled {
+        return None;
+    }
+    let mut records = Vec::new();
+    let mut grown = topic.clone();
+    // With one replica more than this, the topic still survives the loss of a broker.
+    let min_insync_replicas = wanted.min_insync_replicas.unwrap_or(0).min(factor);
+    let is_raised = min_insync_replicas > view.rules(topic, None, |rules, _| rules.min_insync_replicas);
+    if is_raised {
+        if topic.partitions.iter().any(|state| state.in_sync_replicas.len() < min_insync_replicas) {
+            return None;
+        }
+        let (config, value) = ("min.insync.replicas".to_owned(), min_insync_replicas.to_string());
+        grown.configs.insert(config.clone(), value.clone());
+        records.push(MetadataRecord::TopicConfig { topic_id: topic.id, config, value: Some(value) });
+    }
+    let mut load: BTreeMap<BrokerId, usize> = BTreeMap::new();
+    topic
+        .partitions
+        .iter()
+        .flat_map(|state| &state.replicas)
+        .for_each(|id| *load.entry(*id).or_default() += 1);
+    for (partition, state) in topic.indexed_partitions() {
+        let next = if state.replicas.len() == factor {
+            let added = next_replica(view, &state.replicas, &load, full)?;
+            *load.entry(added).or_default() += 1;
+            let target = [&*state.replicas, &[added]].concat();
+            view.rules(&grown, None, |rules, _| state.reassigned(&target, rules))
+        } else {
+            is_raised.then(|| view.rules(&grown, None, |rules, _| state.under_other_rules(rules)))
+        };
+        records.extend(next.map(|state| MetadataRecord::PartitionChange {
+            topic_id: topic.id,
+            partition,
+            state: state.into(),
+        }));
+    }
+    Some(records)
+}
+
+/// Cancels the reassignments that wait for a broker which has been unregistered.
+fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let abandoned = topic
+        .indexed_partitions()
+        .filter(|(_, state)| state.adding_replicas.iter().any(|id| view.image.broker(*id).is_none()));
+    let canceled = abandoned.filter_map(|(partition, state)| {
+        let state = view.rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
+        Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state: state.into() })
+    });
+    canceled.collect()
+}
+
+/// The least loaded broker that is up and not a replica yet, in a new rack if possible.
+fn next_replica(
+    view: ClusterView<'_>,
+    replicas: &[BrokerId],
+    load: &BTreeMap<BrokerId, usize>,
+    full: &BTreeSet<BrokerId>,
+) -> Option<BrokerId> {
+    let racks: Vec<_> = replicas.iter().filter_map(|id| view.image.broker(*id)?.rack.as_ref()).collect();
+    let candidates = view
+        .image
+        .brokers()
+        .filter(|broker| !broker.fenced && !full.contains(&broker.id) && !replicas.contains(&broker.id))
+        .filter(|broker| !view.image.is_cordoned(broker.id));
+    let best = candidates.min_by_key(|broker| {
+        (broker.rack.as_ref().is_some_and(|rack| racks.contains(&rack)), load.get(&broker.id).copied())
+    });
+    best.map(|broker| broker.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use coord_base::config::TopicDefaults;
+    use storage::planted::Planted;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::{BrokerRegistration, MetadataImage, PartitionImage};
+
+    const WANTED: InternalTopic =
+        InternalTopic { name: "t", replication_factor: 3, min_insync_replicas: Some(2) };
+
+    const FULL: BrokerId = BrokerId(5);
+
+    /// Brokers 1 and up in these racks, where `None` is fenced, and one partition.
+    fn cluster(racks: &[Option<&str>], replicas: &[i32], in_sync: &[i32]) -> MetadataImage {
+        let mut image = MetadataImage::new();
+        for (id, rack) in (1..).zip(racks) {
+            let broker = BrokerRegistration {
+                id: BrokerId(id),
+                incarnation_id: Uuid::nil(),
+                broker_epoch: 0,
+                fenced: rack.is_none(),
+                rack: rack.map(str::to_owned),
+                endpoints: Vec::new(),
+                shards: 1,
+                log_dirs: Default::default(),
+            };
+            image.replay(&MetadataRecord::RegisterBroker(broker)).unwrap();
+        }
+        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
+        let partitions = vec![PartitionImage::new(BrokerId(1), ids(replicas), ids(in_sync)).into()];
+        let topic = MetadataRecord::Topic {
+            topic_id: Uuid::from_u128(1),
+            name: "t".into(),
+            configs: Vec::new(),
+            partitions,
+        };
+        image.replay(&topic).unwrap();
+        image
+    }
+
+    /// The replicas and `min.insync.replicas` after one decision.
+    fn grown(image: &mut MetadataImage) -> (Vec<i32>, Option<String>) {
+        let view = ClusterView { image, defaults: &TopicDefaults::default(), planted: Planted::default() };
+        let records = grow_internal_topics(view, &[WANTED], &[FULL].into()).records;
+        image.replay_all(&records).unwrap();
+        let topic = image.topic("t").unwrap();
+        (
+            topic.partitions[0].replicas.iter().map(|id| id.0).collect(),
+            topic.configs.get("min.insync.replicas").cloned(),
+        )
+    }
+
+    #[test]
+    fn one_replica_is_added_at_a_time_in_another_rack() {
+        let mut image = cluster(&[Some("a"), Some("a"), None, Some("b")], &[1], &[1]);
+        assert_eq!(grown(&mut image), (vec![1, 4], None));
+        assert_eq!(grown(&mut image), (vec![1, 4], None), "the reassignment is still in progress");
+    }
+
+    #[test]
+    fn a_broker_that_is_unregistered_while_it_is_added_is_replaced() {
+        let mut image = cluster(&[Some("a"); 3], &[1], &[1]);
+        assert_eq!(grown(&mut image).0, [1, 2]);
+        image.replay(&MetadataRecord::UnregisterBroker { broker_id: BrokerId(2), broker_epoch: 0 }).unwrap();
+        assert_eq!([grown(&mut image).0, grown(&mut image).0], [vec![1], vec![1, 3]]);
+    }
+
+    #[test]
+    fn min_isr_is_raised_with_the_third_replica_if_the_isr_meets_it() {
+        let racks = [Some("a"); 4];
+        assert_eq!(grown(&mut cluster(&racks, &[1, 2], &[1, 2])), (vec![1, 2, 3], Some("2".to_owned())));
+        assert_eq!(grown(&mut cluster(&racks, &[1, 2], &[1])), (vec![1, 2], None));
+    }
+
+    #[test]
+    fn nothing_changes_without_a_free_broker_or_with_enough_replicas() {
+        assert_eq!(grown(&mut cluster(&[Some("a"), Some("a"), None], &[1, 2], &[1, 2])), (vec![1, 2], None));
+        let only_full = [Some("a"), None, None, None, Some("a")];
+        assert_eq!(grown(&mut cluster(&only_full, &[1], &[1])), (vec![1], None));
+        assert_eq!(grown(&mut cluster(&[Some("a"); 4], &[1, 2, 3], &[1, 2, 3])), (vec![1, 2, 3], None));
+    }
+}

@@ -1,0 +1,245 @@
+//! New partitions, of new topics and of old ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coord_base::config::{TopicDefaults, replication_config};
+use coord_base::error::CoordError;
+use coord_base::types::{BrokerId, PartitionId};
+
+use super::topics::decide_each;
+use super::{DecideContext, Decision};
+use crate::image::MetadataImage;
+use crate::partition::PartitionImage;
+use crate::placement;
+use crate::record::MetadataRecord;
+use crate::slots::SlotAssigner;
+
+/// Partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
+pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
+/// Partitions that a cluster may have for each registered broker. Every node keeps all of them in memory.
+const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
+/// Linux's limit, which the longest topic name reaches at 100,000 partitions.
+const FILE_NAME_BYTES_MAX: usize = 255;
+
+/// Partitions to add to a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreatePartitions {
+    /// The topic's name.
+    pub topic: String,
+    /// The number of partitions that the topic shall have in the end.
+    pub count: i32,
+    /// Brokers of each new partition; `None` lets the controller choose.
+    pub assignments: Option<Vec<Vec<BrokerId>>>,
+}
+
+/// An outcome for each distinct topic of a request.
+pub type CreatePartitionsReply = Vec<(String, Result<(), CoordError>)>;
+
+/// Adds partitions to topics, to each by itself; replies with an outcome for each *distinct* name in the order in which the names first appear.
+/// A name that appears twice fails once.
+pub fn create_partitions(
+    image: &MetadataImage,
+    commands: &[CreatePartitions],
+    validate_only: bool,
+    context: &mut DecideContext<'_>,
+) -> Decision<CreatePartitionsReply> {
+    let (mut records, mut added) = (Vec::new(), 0);
+    let mut slots = SlotAssigner::new(image);
+    let reply = decide_each(
+        commands,
+        |command| &command.topic,
+        |command| {
+            let mut record = add_partitions(image, command, validate_only, context)?;
+            if let Some(MetadataRecord::Partitions { topic_id, partitions, .. }) = &mut record {
+                count_added(image, &mut added, partitions.len())?;
+                slots.assign(image.topic_by_id(*topic_id).map(AsRef::as_ref), partitions);
+            }
+            records.extend(record);
+            Ok(())
+        },
+    );
+    Decision { records, reply }
+}
+
+/// Adds partitions to one topic (KIP-195).
+fn add_partitions(
+    image: &MetadataImage,
+    command: &CreatePartitions,
+    validate_only: bool,
+    context: &mut DecideContext<'_>,
+) -> Result<Option<MetadataRecord>, CoordError> {
+    let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
+    super::single_logs::check_new_partitions(&topic.name)?;
+    super::restore::check_not_restoring(image)?;
+    if &*topic.name == coord_base::names::REMOTE_LOGS_TOPIC {
+        return Err(CoordError::InvalidPartitions(
+            "The catalog of tiered storage has a fixed number of partitions.".to_owned(),
+        ));
+    }
+    let current = topic.partitions.len() as i32;
+    let wanted = command.count;
+    if wanted == current {
+        let text = format!("Topic already has {current} partition(s).");
+        return Err(CoordError::InvalidPartitions(text));
+    }
+    if wanted < current {
+        let text = format!(
+            "The topic {} currently has {current} partition(s); {wanted} would not be an increase.",
+            command.topic
+        );
+        return Err(CoordError::InvalidPartitions(text));
+    }
+    let additional = (wanted - current) as usize;
+    check_count(additional)?;
+    if format!("{}-{}", topic.name, wanted - 1).len() > FILE_NAME_BYTES_MAX {
+        let text = format!("The topic's name is too long for the directories of {wanted} partitions.");
+        return Err(CoordError::InvalidPartitions(text));
+    }
+    let factor = topic.partitions[0].replicas.len();
+    let placed: Vec<Box<[BrokerId]>> = match &command.assignments {
+        Some(assignments) => {
+            if assignments.len() != additional {
+                let text = format!(
+                    "Attempted to add {additional} additional partition(s), but only {} assignment(s) were specified.",
+                    assignments.len()
+                );
+                return Err(CoordError::InvalidReplicaAssignment(text));
+            }
+            for brokers in assignments {
+                check_manual_assignment(image, brokers, Some(factor))?;
+                check_not_cordoned(image, brokers)?;
+            }
+            assignments.iter().map(|brokers| brokers.as_slice().into()).collect()
+        }
+        None => placement::place(image, additional, factor as i16, context.random)?,
+    };
+    let partitions = with_eligible_leaders(new_partitions(image, placed, current)?, &topic.configs);
+    if validate_only {
+        return Ok(None);
+    }
+    let first_partition = PartitionId(current);
+    Ok(Some(MetadataRecord::Partitions { topic_id: topic.id, first_partition, partitions }))
+}
+
+/// Adds `more` to the partitions that a request has `added` so far, if the cluster has room for them.
+pub(super) fn count_added(image: &MetadataImage, added: &mut usize, more: usize) -> Result<(), CoordError> {
+    let current = image.partition_count() + *added;
+    if current + more > MAX_PARTITIONS_PER_BROKER * image.brokers().len().max(1) {
+        return Err(CoordError::PolicyViolation(format!(
+            "The cluster has {current} partitions and cannot add {more}: the limit is {MAX_PARTITIONS_PER_BROKER} per broker."
+        )));
+    }
+    *added += more;
+    Ok(())
+}
+
+/// Refuses a request that asks for too many partitions.
+pub(super) fn check_count(partitions: usize) -> Result<(), CoordError> {
+    if partitions > MAX_PARTITIONS_PER_REQUEST {
+        let text = "Excessively large number of partitions per request.";
+        return Err(CoordError::PolicyViolation(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks the brokers that a client wants for one partition.
+pub(super) fn check_manual_assignment(
+    image: &MetadataImage,
+    brokers: &[BrokerId],
+    factor: Option<usize>,
+) -> Result<(), CoordError> {
+    let invalid = |text: String| Err(CoordError::InvalidReplicaAssignment(text));
+    if brokers.is_empty() {
+        return invalid("The manual partition assignment includes an empty replica list.".to_owned());
+    }
+    let mut sorted = brokers.to_vec();
+    sorted.sort_unstable();
+    if let Some(unknown) = sorted.iter().find(|id| image.broker(**id).is_none()) {
+        return invalid(format!(
+            "The manual partition assignment includes broker {unknown}, but no such broker is registered."
+        ));
+    }
+    if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+        return invalid(format!(
+            "The manual partition assignment includes the broker {} more than once.",
+            pair[0]
+        ));
+    }
+    match factor {
+        Some(factor) if factor != brokers.len() => invalid(format!(
+            "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
+             previous partitions, which have {factor} replica(s).",
+            brokers.len()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that each of the brokers has a directory for a new replica.
+pub(super) fn check_not_cordoned<'a>(
+    image: &MetadataImage,
+    brokers: impl IntoIterator<Item = &'a BrokerId>,
+) -> Result<(), CoordError> {
+    match brokers.into_iter().find(|id| image.is_cordoned(**id)) {
+        Some(id) => Err(CoordError::InvalidReplicaAssignment(format!(
+            "Broker {id} cannot get a new replica, because all its log directories are cordoned."
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The first states of partitions with these replicas; `first_index` is the index of the first of them.
+pub(super) fn new_partitions(
+    image: &MetadataImage,
+    placed: Vec<Box<[BrokerId]>>,
+    first_index: i32,
+) -> Result<Vec<PartitionImage>, CoordError> {
+    (first_index..).zip(placed).map(|(index, replicas)| new_partition(image, replicas, index)).collect()
+}
+
+/// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders. Without the brokers'
+/// defaults `min.insync.replicas` can only be underestimated, which is safe.
+pub(super) fn with_eligible_leaders(
+    mut partitions: Vec<PartitionImage>,
+    configs: &BTreeMap<String, String>,
+) -> Vec<Arc<PartitionImage>> {
+    let needed = replication_config(configs, &TopicDefaults::default()).min_insync_replicas;
+    for state in partitions.iter_mut().filter(|state| state.in_sync_replicas.len() < needed) {
+        let others = state.replicas.iter().filter(|id| !state.in_sync_replicas.contains(id));
+        state.eligible_leader_replicas = others.copied().collect();
+    }
+    partitions.into_iter().map(Arc::new).collect()
+}
+
+/// The first state of a partition: every active replica is in sync (all are empty), the first of them leads.
+pub(super) fn new_partition(
+    image: &MetadataImage,
+    replicas: Box<[BrokerId]>,
+    index: i32,
+) -> Result<PartitionImage, CoordError> {
+    let in_sync_replicas: Box<[BrokerId]> =
+        replicas.iter().copied().filter(|id| image.is_active(*id)).collect();
+    let Some(leader) = in_sync_replicas.first().copied() else {
+        return Err(CoordError::InvalidReplicaAssignment(format!(
+            "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
+             controlled shutdown."
+        )));
+    };
+    Ok(PartitionImage::new(leader, replicas, in_sync_replicas))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_absent_replicas_of_a_new_partition_are_eligible_only_below_the_minimum_isr() {
+        let [a, b, c] = [1, 2, 3].map(BrokerId);
+        for (minimum, eligible) in [("1", vec![]), ("2", vec![b, c])] {
+            let configs = BTreeMap::from([("min.insync.replicas".to_owned(), minimum.to_owned())]);
+            let new = PartitionImage::new(a, [a, b, c].into(), [a].into());
+            assert_eq!(*with_eligible_leaders(vec![new], &configs)[0].eligible_leader_replicas, *eligible);
+        }
+    }
+}

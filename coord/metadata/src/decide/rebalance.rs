@@ -1,0 +1,140 @@
+//! Reassignments that the controller starts by itself: the moves of a [balancing plan](crate::balance), and replacements for
+//! the replicas of dead brokers. Both keep the number of ongoing reassignments within a limit.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use coord_base::types::{BrokerId, PartitionId};
+use storage::TopicIdPartition;
+
+use super::{ClusterView, Decision, Reassignment, reassign_partition};
+use crate::balance::{Placed, Racks, Room, loads, replacement};
+use crate::{MetadataImage, PartitionImage};
+
+/// One step of a plan.
+#[derive(Debug, Clone)]
+pub struct Move {
+    /// Where the partition was when the plan was made.
+    pub from: Placed,
+    /// Its new replicas.
+    pub to: Vec<i32>,
+}
+
+/// The unfenced brokers.
+pub fn racks(image: &MetadataImage) -> Racks {
+    image.brokers().filter(|broker| !broker.fenced).map(|broker| (broker.id.0, broker.rack.clone())).collect()
+}
+
+/// Where all partitions are, or are being moved to. Sizes are zero.
+pub fn placement(image: &MetadataImage) -> Vec<Placed> {
+    let placed = image.topics().flat_map(|topic| {
+        topic.indexed_partitions().map(|(index, state)| Placed {
+            topic: topic.name.clone(),
+            partition: index.0,
+            replicas: target(state),
+            bytes: 0,
+        })
+    });
+    placed.collect()
+}
+
+/// Whether no reassignment is making progress, so that a plan starts from where the replicas will stay.
+pub fn is_settled(image: &MetadataImage) -> bool {
+    ongoing(image) == 0
+}
+
+/// Starts the next of the `planned` moves. Those of partitions that have changed since the plan was made are dropped.
+pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_max: usize) -> Decision<()> {
+    let mut records = Vec::new();
+    let room = moves_max.saturating_sub(ongoing(view.image));
+    while records.len() < room
+        && let Some(Move { from, to }) = planned.pop_front()
+    {
+        let Some(topic) = view.image.topic(&from.topic) else { continue };
+        let id = TopicIdPartition::new(topic.id, PartitionId(from.partition));
+        let is_unchanged = |state: &PartitionImage| !state.is_reassigning() && target(state) == from.replicas;
+        if topic.partition(id.partition).is_some_and(|state| state.leader.is_some() && is_unchanged(state)) {
+            records.extend(reassign(view, id, &to).into_iter().flat_map(|decision| decision.records));
+        }
+    }
+    Decision { records, reply: () }
+}
+
+/// Calls off the reassignments that add a replica on a broker whose disk is `full`, or that has been unregistered.
+pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
+    let mut records = Vec::new();
+    for topic in view.image.topics() {
+        for (index, state) in topic.indexed_partitions() {
+            if state.adding_replicas.iter().any(|id| full.contains(id) || view.image.broker(*id).is_none()) {
+                let id = TopicIdPartition::new(topic.id, index);
+                let decision = reassign_partition(view, id, &Reassignment::Cancel, true);
+                records.extend(decision.into_iter().flat_map(|decision| decision.records));
+            }
+        }
+    }
+    Decision { reply: records.len(), records }
+}
+
+/// Moves replicas from `dead` brokers to others that have `space` for their `size`. Replies with the number of partitions.
+pub fn replace_replicas(
+    view: ClusterView<'_>,
+    dead: &BTreeSet<BrokerId>,
+    space: &mut Room,
+    size: impl Fn(&str, i32) -> u64,
+    moves_max: usize,
+) -> Decision<usize> {
+    let racks = racks(view.image);
+    let (mut records, mut known_loads) = (Vec::new(), None);
+    let room = moves_max.saturating_sub(ongoing(view.image));
+    for topic in view.image.topics() {
+        // Without a leader there is nothing to copy, and the dead broker may have the only complete replica.
+        for (index, state) in topic.indexed_partitions().filter(|(_, state)| state.leader.is_some()) {
+            if records.len() >= room || !state.replicas.iter().any(|id| dead.contains(id)) {
+                continue;
+            }
+            let loads =
+                known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
+            let bytes = size(&topic.name, index.0);
+            let from = target(state);
+            let mut racks = racks.clone();
+            racks.retain(|id, _| from.contains(id) || space.fits(*id, bytes));
+            let mut replicas = from.clone();
+            for place in 0..replicas.len() {
+                if dead.contains(&BrokerId(replicas[place]))
+                    && let Some(to) = replacement(&replicas, replicas[place], &racks, loads)
+                {
+                    replicas[place] = to;
+                    loads.entry(to).or_default().replicas += 1;
+                }
+            }
+            // A reassignment with a dead broker among its targets would never complete.
+            if replicas != from && replicas.iter().all(|id| !dead.contains(&BrokerId(*id))) {
+                replicas.iter().filter(|id| !from.contains(id)).for_each(|id| space.take(*id, bytes));
+                let decision = reassign(view, TopicIdPartition::new(topic.id, index), &replicas);
+                records.extend(decision.into_iter().flat_map(|decision| decision.records));
+            }
+        }
+    }
+    Decision { reply: records.len(), records }
+}
+
+/// `None` if it is refused, for example because all replicas are damaged.
+fn reassign(view: ClusterView<'_>, id: TopicIdPartition, to: &[i32]) -> Option<Decision<()>> {
+    reassign_partition(view, id, &Reassignment::To(to.iter().copied().map(BrokerId).collect()), true).ok()
+}
+
+fn target(state: &PartitionImage) -> Vec<i32> {
+    state.target_replicas().iter().map(|id| id.0).collect()
+}
+
+/// Reassignments that only wait for a fenced broker or a leader copy nothing, and do not count.
+fn ongoing(image: &MetadataImage) -> usize {
+    let is_copying = |state: &&PartitionImage| {
+        state.is_reassigning()
+            && state.leader.is_some()
+            && state
+                .target_replicas()
+                .iter()
+                .any(|id| image.is_active(*id) && !state.in_sync_replicas.contains(id))
+    };
+    image.topics().flat_map(|topic| &topic.partitions).map(AsRef::as_ref).filter(is_copying).count()
+}

@@ -1,0 +1,305 @@
+//! Changing access control lists, users and quotas (Kafka's `AclControlManager`, `ScramControlManager`, `ClientQuotaControlManager`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord_base::error::CoordError;
+use coord_base::security::quotas::{QuotaEntity, QuotaKey, QuotaValue};
+use coord_base::security::{AclBinding, AclFilter, ScramCredential};
+use protocol::sasl::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism};
+
+use super::Decision;
+use super::features::SECURITY_VERSION;
+use crate::image::MetadataImage;
+use crate::record::MetadataRecord;
+
+/// What has to come first in the log, if anything: nodes of earlier versions cannot read records about security. A node by itself has nobody to wait for.
+fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
+    if image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0) {
+        return Ok(Vec::new());
+    }
+    if image.brokers().len().max(image.nodes().len()) > 1 {
+        return Err(CoordError::UnsupportedVersion(format!(
+            "This cluster was created by an earlier version. After upgrading all nodes, enable users, ACLs and \
+             quotas with: kafka-features.sh --bootstrap-server HOST:PORT upgrade --feature {SECURITY_VERSION}=1"
+        )));
+    }
+    Ok(vec![MetadataRecord::FeatureLevel { feature: SECURITY_VERSION.to_owned(), level: 1 }])
+}
+
+/// The records with what has to come first, if there are any.
+pub(super) fn opened(
+    image: &MetadataImage,
+    records: Vec<MetadataRecord>,
+) -> Result<Vec<MetadataRecord>, CoordError> {
+    if records.is_empty() {
+        return Ok(records);
+    }
+    let mut all = opening(image)?;
+    all.extend(records);
+    Ok(all)
+}
+
+/// Adds entries to access control lists; an outcome for each, in their order. One that is there already is a success.
+///
+/// # Errors
+/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+pub fn create_acls(
+    image: &MetadataImage,
+    entries: Vec<Result<AclBinding, CoordError>>,
+) -> Result<Decision<Vec<Result<(), CoordError>>>, CoordError> {
+    let mut added = BTreeSet::new();
+    let mut records = Vec::new();
+    let outcomes = entries.into_iter().map(|entry| {
+        let entry = entry?;
+        coord_base::security::acl::check(entry)?;
+        // An older node would not match the subnet, and so ignore a DENY.
+        if entry.host.contains('/') && image.features().get(SECURITY_VERSION).is_none_or(|level| *level < 2) {
+            return Err(CoordError::UnsupportedVersion(format!(
+                "ACLs for subnets require {SECURITY_VERSION} 2: upgrade all nodes, then run 'brokerctl cluster finalize'."
+            )));
+        }
+        if !image.security().acls.contains(&entry) && added.insert(entry.clone()) {
+            records.push(MetadataRecord::AccessControlEntry { entry, is_removed: false });
+        }
+        Ok(())
+    });
+    let reply = outcomes.collect();
+    Ok(Decision { records: opened(image, records)?, reply })
+}
+
+/// Removes the entries that the filters find; those of each filter, in their order. An entry that two filters find is in both answers.
+pub fn delete_acls(image: &MetadataImage, filters: &[AclFilter]) -> Decision<Vec<Vec<AclBinding>>> {
+    let acls = &image.security().acls;
+    let found: Vec<Vec<AclBinding>> =
+        filters.iter().map(|filter| acls.find(filter).cloned().collect()).collect();
+    let gone: BTreeSet<&AclBinding> = found.iter().flatten().collect();
+    let records = gone
+        .into_iter()
+        .map(|entry| MetadataRecord::AccessControlEntry { entry: entry.clone(), is_removed: true });
+    Decision { records: records.collect(), reply: found }
+}
+
+/// A change of one user's password for one mechanism.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlterCredential {
+    /// The user's name.
+    pub user: String,
+    /// Kafka's number of the mechanism.
+    pub mechanism: i8,
+    /// The new credential; none removes the present one.
+    pub credential: Option<ScramCredential>,
+}
+
+/// An outcome for each user.
+pub type CredentialOutcomes = BTreeMap<String, Result<(), CoordError>>;
+
+/// Changes passwords; an outcome for each user, by name. Of a user all changes are made or none.
+///
+/// # Errors
+/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+pub fn alter_credentials(
+    image: &MetadataImage,
+    changes: Vec<AlterCredential>,
+) -> Result<Decision<CredentialOutcomes>, CoordError> {
+    let mut by_user: BTreeMap<String, Vec<AlterCredential>> = BTreeMap::new();
+    for change in changes {
+        by_user.entry(change.user.clone()).or_default().push(change);
+    }
+    let mut records = Vec::new();
+    let outcomes = by_user.into_iter().map(|(user, changes)| {
+        let outcome = records_of_user(image, changes).map(|of_user| records.extend(of_user));
+        (user, outcome)
+    });
+    let reply = outcomes.collect();
+    Ok(Decision { records: opened(image, records)?, reply })
+}
+
+fn records_of_user(
+    image: &MetadataImage,
+    changes: Vec<AlterCredential>,
+) -> Result<Vec<MetadataRecord>, CoordError> {
+    let mut seen = BTreeSet::new();
+    let mut record = |change: AlterCredential| {
+        let AlterCredential { user, mechanism, credential } = change;
+        if user.is_empty() {
+            return Err(CoordError::UnacceptableCredential("Username must not be empty".to_owned()));
+        }
+        let mechanism = Mechanism::from_wire(mechanism).ok_or(CoordError::UnsupportedSaslMechanism)?;
+        if !seen.insert(mechanism) {
+            let text = "A user credential cannot be altered twice in the same request";
+            return Err(CoordError::DuplicateResource(text.to_owned()));
+        }
+        match &credential {
+            None if image.security().credentials.get(&user, mechanism).is_none() => {
+                let text = "Attempt to delete a user credential that does not exist";
+                return Err(CoordError::ResourceNotFound(text.to_owned()));
+            }
+            None => {}
+            Some(credential) if credential.iterations < ITERATIONS_MIN => {
+                return Err(CoordError::UnacceptableCredential("Too few iterations".to_owned()));
+            }
+            Some(credential) if credential.iterations > ITERATIONS_MAX => {
+                return Err(CoordError::UnacceptableCredential("Too many iterations".to_owned()));
+            }
+            Some(_) => {}
+        }
+        Ok(MetadataRecord::ScramCredential { user, mechanism, credential })
+    };
+    changes.into_iter().map(&mut record).collect()
+}
+
+/// A change of one entity's quotas: each key with its new value, or none.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AlterQuotas {
+    /// Whom they are for, or why the request does not say so.
+    pub entity: Result<QuotaEntity, CoordError>,
+    /// The changes, by Kafka's names.
+    pub changes: Vec<(String, Option<f64>)>,
+}
+
+/// Changes quotas, or only checks; an outcome for each entity, in their order.
+///
+/// # Errors
+/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+pub fn alter_quotas(
+    image: &MetadataImage,
+    commands: Vec<AlterQuotas>,
+    validate_only: bool,
+) -> Result<Decision<Vec<Result<(), CoordError>>>, CoordError> {
+    let mut records = Vec::new();
+    let outcomes = commands.into_iter().map(|AlterQuotas { entity, changes }| {
+        let entity = entity?;
+        let mut of_entity = Vec::new();
+        for (name, value) in changes {
+            let key = QuotaKey::from_name(&name)
+                .ok_or_else(|| CoordError::InvalidRequest(format!("Invalid configuration key {name}")))?;
+            if let Some(value) = value {
+                key.check(&entity, value)?;
+            }
+            let current = image.security().quotas.get(&entity, key);
+            if current != value {
+                let value = value.map(QuotaValue);
+                of_entity.push(MetadataRecord::ClientQuota { entity: entity.clone(), key, value });
+            }
+        }
+        records.extend(of_entity);
+        Ok(())
+    });
+    let reply = outcomes.collect();
+    if validate_only {
+        records.clear();
+    }
+    Ok(Decision { records: opened(image, records)?, reply })
+}
+
+#[cfg(test)]
+mod tests {
+    use coord_base::security::{Operation, PatternType, Permission, ResourceType};
+    use coord_base::types::BrokerId;
+
+    use super::*;
+    use crate::decide::testing::replay;
+    use crate::image::NodeDirectory;
+
+    fn entry(topic: &str) -> AclBinding {
+        AclBinding {
+            resource_type: ResourceType::Topic,
+            resource_name: topic.to_owned(),
+            pattern_type: PatternType::Literal,
+            principal: "User:p".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        }
+    }
+
+    #[test]
+    fn entries_are_added_once_found_and_removed() {
+        let mut image = MetadataImage::new();
+        let wrong = AclBinding { principal: "p".into(), ..entry("t") };
+        let wanted = || vec![Ok(entry("t")), Ok(wrong.clone()), Ok(entry("t")), Ok(entry("u"))];
+        let created = create_acls(&image, wanted()).unwrap();
+        assert_eq!(created.reply.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true, true]);
+        replay(&mut image, &created.records);
+        assert_eq!(image.security().acls.len(), 2);
+        assert_eq!(create_acls(&image, wanted()).unwrap().records, []);
+        let of_t = AclFilter { resource_name: Some("t".into()), ..AclFilter::ALL };
+        let deleted = delete_acls(&image, &[of_t, AclFilter::ALL]);
+        assert_eq!(deleted.reply, [vec![entry("t")], vec![entry("t"), entry("u")]]);
+        replay(&mut image, &deleted.records);
+        assert!(image.security().acls.is_empty());
+    }
+
+    #[test]
+    fn a_cluster_with_nodes_of_an_earlier_version_writes_nothing_that_they_cannot_read() {
+        let mut image = MetadataImage::new();
+        for id in [1, 2] {
+            let directory = uuid::Uuid::from_u128(id);
+            let node = NodeDirectory { id: BrokerId(id as i32), directory, host: "h".into(), port: 1 };
+            image.replay(&MetadataRecord::NodeDirectory(node)).unwrap();
+        }
+        let refused = create_acls(&image, vec![Ok(entry("t"))]).unwrap_err();
+        assert!(matches!(refused, CoordError::UnsupportedVersion(_)));
+        let level = MetadataRecord::FeatureLevel { feature: SECURITY_VERSION.into(), level: 1 };
+        image.replay(&level).unwrap();
+        assert_eq!(create_acls(&image, vec![Ok(entry("t"))]).unwrap().records.len(), 1);
+    }
+
+    #[test]
+    fn a_user_has_all_changes_or_none() {
+        let mut image = MetadataImage::new();
+        let credential = |iterations| {
+            Some(ScramCredential { salt: vec![1, 2], iterations, keys: Mechanism::Sha256.keys(b"salted") })
+        };
+        let change =
+            |user: &str, mechanism, credential| AlterCredential { user: user.into(), mechanism, credential };
+        let changes = vec![
+            change("a", 1, credential(4096)),
+            change("b", 1, credential(4096)),
+            change("b", 2, credential(4095)),
+            change("c", 3, credential(4096)),
+            change("d", 1, None),
+            change("e", 1, credential(4096)),
+            change("e", 1, credential(4096)),
+        ];
+        let altered = alter_credentials(&image, changes).unwrap();
+        let codes: Vec<_> =
+            altered.reply.values().map(|outcome| outcome.as_ref().err().map(CoordError::code)).collect();
+        use protocol::ErrorCode;
+        assert_eq!(
+            codes,
+            [
+                None,
+                Some(ErrorCode::UNACCEPTABLE_CREDENTIAL),
+                Some(ErrorCode::UNSUPPORTED_SASL_MECHANISM),
+                Some(ErrorCode::RESOURCE_NOT_FOUND),
+                Some(ErrorCode::DUPLICATE_RESOURCE),
+            ]
+        );
+        replay(&mut image, &altered.records);
+        assert_eq!(image.security().credentials.users().collect::<Vec<_>>(), ["a"]);
+        let removed = alter_credentials(&image, vec![change("a", 1, None)]).unwrap();
+        replay(&mut image, &removed.records);
+        assert!(image.security().credentials.is_empty());
+    }
+
+    #[test]
+    fn quotas_are_changed_entity_by_entity() {
+        let mut image = MetadataImage::new();
+        let entity = QuotaEntity::from_parts([("user", Some("a"))]);
+        let alter = |changes: &[(&str, Option<f64>)]| AlterQuotas {
+            entity: entity.clone(),
+            changes: changes.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
+        };
+        let commands = || vec![alter(&[("producer_byte_rate", Some(5.0))]), alter(&[("x", None)])];
+        let checked = alter_quotas(&image, commands(), true).unwrap();
+        assert!(checked.reply[0].is_ok() && checked.reply[1].is_err() && checked.records.is_empty());
+        let altered = alter_quotas(&image, commands(), false).unwrap();
+        replay(&mut image, &altered.records);
+        let found = image.security().quotas.find("a", "c", QuotaKey::ProducerByteRate);
+        assert_eq!(found.map(|(_, value)| value), Some(5.0));
+        let gone = alter_quotas(&image, vec![alter(&[("producer_byte_rate", None)])], false).unwrap();
+        replay(&mut image, &gone.records);
+        assert!(image.security().quotas.is_empty());
+    }
+}

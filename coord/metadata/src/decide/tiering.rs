@@ -1,0 +1,153 @@
+//! Which topics may be tiered, and how tiering ends (KIP-405, KIP-950; Kafka's `LogConfig.validate`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coord_base::config::is_true;
+use coord_base::error::CoordError;
+use coord_base::names::{REMOTE_LOGS_TOPIC, is_internal};
+use coord_base::types::LeaderEpoch;
+use uuid::Uuid;
+
+use super::{DecideContext, Decision};
+use crate::slots::SlotAssigner;
+use crate::{MetadataImage, MetadataRecord, TopicImage};
+
+type Configs = BTreeMap<String, String>;
+
+/// The broker settings that tiered topics are checked against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TieringRules {
+    /// Whether topics may get `remote.storage.enable`.
+    pub is_allowed: bool,
+    /// The default of `retention.ms`.
+    pub retention_ms: i64,
+    /// The default of `retention.bytes`.
+    pub retention_bytes: i64,
+    /// Whether the default of `cleanup.policy` has `compact`.
+    pub compacts: bool,
+}
+
+impl TieringRules {
+    /// With a bucket and unlimited retention.
+    pub const ALLOWED: Self =
+        TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1, compacts: false };
+}
+
+/// Disabling begins a new epoch, so the remote records are deleted even if their leader sees only a later config.
+pub(super) fn carry_epoch(current: &Configs, wanted: &mut Configs) {
+    let disables = is_true(current, "remote.storage.enable") && !is_true(wanted, "remote.storage.enable");
+    let epoch = coord_base::config::topic::tiering_epoch(current) + u64::from(disables);
+    wanted.extend(
+        (epoch > 0).then(|| (coord_base::config::topic::TIERING_EPOCH.to_owned(), epoch.to_string())),
+    );
+}
+
+/// Checks a change of a topic's configs. A new topic has no `current` ones.
+pub(super) fn check_configs(
+    topic: &str,
+    current: &Configs,
+    wanted: &Configs,
+    rules: TieringRules,
+) -> Result<(), CoordError> {
+    let policy = wanted.get("cleanup.policy").map_or("", String::as_str);
+    let (was_tiered, is_tiered) =
+        (is_true(current, "remote.storage.enable"), is_true(wanted, "remote.storage.enable"));
+    let [was_compacted, is_compacted] = [current, wanted].map(|configs| {
+        configs.get("cleanup.policy").map_or(rules.compacts, |policy| {
+            coord_base::config::definition::list_elements(policy).any(|element| element == "compact")
+        })
+    });
+    let allows_unclean = wanted.get("unclean.leader.election.enable").is_none_or(|value| value != "false");
+    let problem = if topic == REMOTE_LOGS_TOPIC && (policy != "compact" || allows_unclean) {
+        "The catalog of tiered storage requires cleanup.policy=compact and unclean.leader.election.enable=false."
+    } else if was_compacted && was_tiered && !is_tiered {
+        "A compacted topic cannot stop being tiered, because its compacted records are only in the bucket. Copy it to another topic instead."
+    } else if is_compacted && is_tiered && is_true(wanted, "remote.log.copy.disable") {
+        "remote.log.copy.disable=true would stop the compaction of this topic."
+    } else if was_tiered && !is_tiered && !is_true(wanted, "remote.log.delete.on.disable") {
+        "Disabling tiered storage deletes the remote data, and requires remote.log.delete.on.disable=true. To keep the data and only stop uploads, set remote.log.copy.disable=true instead."
+    } else if !is_tiered {
+        return Ok(());
+    } else if !was_tiered && !rules.is_allowed {
+        "remote.storage.enable requires tiered storage: set remote_url on all nodes."
+    } else if is_internal(topic) {
+        "Internal topics cannot be tiered."
+    } else {
+        return [("ms", rules.retention_ms), ("bytes", rules.retention_bytes)]
+            .into_iter()
+            // A topic that `remote_tier_all_topics` has tiered may have such limits already.
+            .filter(|unit| !was_tiered || check_limits(current, *unit).is_ok())
+            .try_for_each(|unit| check_limits(wanted, unit))
+            .map_err(CoordError::InvalidConfig);
+    };
+    Err(CoordError::InvalidConfig(problem.to_owned()))
+}
+
+/// A default of `local.retention.*` may exceed the topic's retention: the smaller limit applies.
+fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result<(), String> {
+    let number = |name: &str| configs.get(&format!("{name}.{unit}"))?.trim().parse::<i64>().ok();
+    let limit = |value: i64| if value < 0 { i64::MAX } else { value };
+    let total = limit(number("retention").unwrap_or(default_total));
+    let local = number("local.retention").filter(|local| *local != -2).map_or(total, limit);
+    if local > total {
+        Err(format!("local.retention.{unit} must not exceed retention.{unit}, which is {total}."))
+    } else if is_true(configs, "remote.log.copy.disable") && local != total {
+        Err(format!(
+            "With remote.log.copy.disable=true, local.retention.{unit} must be -2 or equal to retention.{unit}."
+        ))
+    } else if number("remote.copy.lag").is_some_and(|lag| lag > local) {
+        Err(format!("remote.copy.lag.{unit} must not exceed local.retention.{unit}."))
+    } else {
+        Ok(())
+    }
+}
+
+/// Enables tiering for the topics that do not set it themselves. It is no default, because losing one would hide their remote records.
+pub fn tier_all_topics(image: &MetadataImage) -> Vec<MetadataRecord> {
+    const CONFIG: &str = "remote.storage.enable";
+    let topics = image.topics().filter(|topic| !topic.is_internal() && !topic.configs.contains_key(CONFIG));
+    topics
+        .map(|topic| MetadataRecord::TopicConfig {
+            topic_id: topic.id,
+            config: CONFIG.to_owned(),
+            value: Some("true".to_owned()),
+        })
+        .collect()
+}
+
+/// Fails unless all records of `source` can be uploaded for a clone.
+pub fn check_clonable(source: &TopicImage) -> Result<(), CoordError> {
+    source.is_uploaded().then_some(()).ok_or_else(|| {
+        CoordError::InvalidConfig(format!(
+            "Topic {} cannot be cloned: it needs remote.storage.enable=true and remote.log.copy.disable=false.",
+            source.name
+        ))
+    })
+}
+
+/// Creates a topic like `source`, whose manifests are in the catalog and have records of epochs before `epoch`. As after an unclean
+/// election, its leaders start their logs at the tiered end.
+pub fn clone_topic(
+    image: &MetadataImage,
+    source: &TopicImage,
+    (id, name): (Uuid, &str),
+    epoch: LeaderEpoch,
+    context: &mut DecideContext<'_>,
+) -> Result<Decision<()>, CoordError> {
+    super::topics::check_name(image, name, &Default::default())?;
+    check_configs(
+        name,
+        &Configs::new(),
+        &Configs::from([("remote.storage.enable".into(), "true".into())]),
+        TieringRules::ALLOWED,
+    )?;
+    super::partitions::count_added(image, &mut 0, source.partitions.len())?;
+    let mut copy = TopicImage { id, name: Arc::from(name), ..source.clone() };
+    copy.configs.remove(coord_base::config::topic::MIGRATION_SOURCE);
+    let record =
+        super::restore::place_anew(image, &copy, &mut SlotAssigner::new(image), context, |_, state| {
+            (state.leader_epoch, state.last_unclean_epoch) = (epoch, epoch)
+        })?;
+    Ok(Decision { records: vec![record], reply: () })
+}

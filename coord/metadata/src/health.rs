@@ -1,0 +1,450 @@
+//! The health model: what counts as a problem of a cluster or of one node, and how it is worded.
+//!
+//! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from what they can reach.
+//! Readiness and the four-letter words use [`Exclusion`].
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use coord_base::config::{TopicDefaults, replication_config};
+use coord_base::names::is_internal;
+
+use crate::{BrokerRegistration, PartitionImage, TopicImage};
+
+pub use storage::data_dir::FormatVersion;
+
+/// The message for a node that has committed metadata which the quorum has lost.
+pub const DIVERGED_ADVICE: &str = "keep its data directory, which may hold the only copy, stop all nodes, and run 'brokerctl quorum recover' on it; see \"A voter was rolled back\" in docs/cluster.md";
+
+/// A class of problems.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// The metadata quorum has no leader.
+    NoController,
+    /// A registered broker is fenced.
+    BrokerDown,
+    /// A voter does not answer the leader, or its vote does not count.
+    VoterSilent,
+    /// A node has committed metadata that the quorum has lost.
+    Diverged,
+    /// A broker keeps partition directories that the metadata does not account for.
+    Strays,
+    /// The quorum needs both of its voters, although an observer could be the third.
+    TwoVoters,
+    /// Partitions have no leader.
+    Offline,
+    /// Partitions have replicas that are not in sync.
+    UnderReplicated,
+    /// Partitions reject writes with `acks=all`.
+    UnderMinIsr,
+    /// A broker has damaged replicas.
+    Damaged,
+    /// A data directory of a broker has failed or is missing.
+    DirectoryOffline,
+    /// A broker rejects produce requests.
+    ProduceRejected,
+    /// A broker leads a partition of `__consumer_offsets` without coordinating its groups.
+    CoordinatorUnavailable,
+    /// A broker cannot upload, read or delete tiered records.
+    TieringFailing,
+    /// The caller's ACLs hide a part of the cluster's state.
+    NotAuthorized,
+}
+
+impl ProblemKind {
+    /// The kinds that the active controller can see. Each broker has a metric of its own for its coordinators.
+    pub const OF_CONTROLLER: [ProblemKind; 11] = [
+        Self::NoController,
+        Self::BrokerDown,
+        Self::VoterSilent,
+        Self::Diverged,
+        Self::TwoVoters,
+        Self::Offline,
+        Self::UnderReplicated,
+        Self::UnderMinIsr,
+        Self::Damaged,
+        Self::DirectoryOffline,
+        Self::ProduceRejected,
+    ];
+
+    /// The name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoController => "no_controller",
+            Self::BrokerDown => "broker_down",
+            Self::VoterSilent => "voter_silent",
+            Self::Diverged => "diverged",
+            Self::Strays => "strays",
+            Self::TwoVoters => "two_voters",
+            Self::Offline => "offline",
+            Self::UnderReplicated => "under_replicated",
+            Self::UnderMinIsr => "under_min_isr",
+            Self::Damaged => "damaged",
+            Self::DirectoryOffline => "directory_offline",
+            Self::ProduceRejected => "produce_rejected",
+            Self::CoordinatorUnavailable => "coordinator_unavailable",
+            Self::TieringFailing => "tiering_failing",
+            Self::NotAuthorized => "not_authorized",
+        }
+    }
+}
+
+/// Something that makes a cluster unhealthy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// Its class.
+    pub kind: ProblemKind,
+    /// One clause for operators.
+    pub text: String,
+}
+
+impl Problem {
+    /// A broker rejects produce requests.
+    pub fn produce_rejected(broker: i32, cause: &str) -> Problem {
+        let text = format!("broker {broker} is rejecting produce requests: {cause}");
+        Problem { kind: ProblemKind::ProduceRejected, text }
+    }
+
+    /// Tiered storage fails on a broker.
+    pub fn tiering_failing(broker: i32, cause: &str) -> Problem {
+        Problem {
+            kind: ProblemKind::TieringFailing,
+            text: format!("tiered storage is failing on broker {broker}: {cause}"),
+        }
+    }
+
+    /// A broker has `count` directories in `strays/`.
+    pub fn strays(broker: i32, count: usize) -> Problem {
+        let text = format!(
+            "broker {broker} keeps {} in strays/ that may be the only copy; see \"Stray partitions\" in docs/deletion.md",
+            counted(count, "partition")
+        );
+        Problem { kind: ProblemKind::Strays, text }
+    }
+
+    /// A broker runs without `count` of its data directories.
+    pub fn directories_offline(broker: i32, count: usize) -> Problem {
+        let what =
+            if count == 1 { "a data directory".to_owned() } else { format!("{count} data directories") };
+        let text = format!("broker {broker} runs without {what}; see 'brokerctl disk list' on its machine");
+        Problem { kind: ProblemKind::DirectoryOffline, text }
+    }
+
+    /// A broker has `count` damaged replicas, of which `example` describes one.
+    pub fn damaged(broker: i32, count: usize, example: &str) -> Problem {
+        let count = counted(count, "damaged replica");
+        let text = format!("broker {broker} has {count} ({example}); see 'brokerctl log repair'");
+        Problem { kind: ProblemKind::Damaged, text }
+    }
+}
+
+/// Why a node is not a working member of its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Exclusion {
+    /// It has left the quorum, because the leader lacks entries that it has committed.
+    #[error("this node has committed metadata that the quorum has lost: {DIVERGED_ADVICE}")]
+    Diverged,
+    /// Its votes do not count.
+    #[error("the cluster knows this node with another data directory")]
+    OtherDirectory,
+    /// A controller without a leader, or a broker that reaches no other node.
+    #[error("no contact with the rest of the cluster")]
+    Isolated,
+    /// A broker that still serves its partitions, probably like all others.
+    #[error("no contact with an active controller")]
+    NoController,
+}
+
+impl Exclusion {
+    /// Whether the node still reports ready. Without a quorum, taking every broker out of service would help nobody.
+    pub fn stays_ready(self) -> bool {
+        self == Exclusion::NoController
+    }
+}
+
+/// The replicas of one partition, counted.
+#[derive(Debug, Clone, Copy)]
+pub struct Replication {
+    /// Whether it has a leader.
+    pub has_leader: bool,
+    /// All replicas.
+    pub replicas: usize,
+    /// Those of them that a reassignment is adding.
+    pub adding: usize,
+    /// Whether the partition needs those to survive the loss of a node; see [`is_growing`].
+    pub is_growing: bool,
+    /// The size of the ISR.
+    pub in_sync: usize,
+    /// The topic's `min.insync.replicas`.
+    pub min_insync_replicas: usize,
+    /// The cluster's format version.
+    pub format: FormatVersion,
+}
+
+impl Replication {
+    /// Of a partition in the metadata.
+    pub fn of(state: &PartitionImage, min_insync_replicas: usize, format: FormatVersion) -> Replication {
+        Replication {
+            has_leader: state.leader.is_some(),
+            replicas: state.replicas.len(),
+            adding: state.adding_replicas.len(),
+            is_growing: false,
+            in_sync: state.in_sync_replicas.len(),
+            min_insync_replicas,
+            format,
+        }
+    }
+
+    /// The size of the ISR that the leader requires. Replicas that are being added count only in format version 1, where the
+    /// controller may be of a release that keeps eligible leaders on that assumption.
+    pub fn effective_min_insync_replicas(self) -> usize {
+        let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
+        self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
+    }
+
+    /// The partition's problems: each count is 0 or 1.
+    pub fn problems(self) -> PartitionProblems {
+        let factor = self.replicas.saturating_sub(self.adding);
+        PartitionProblems {
+            offline: usize::from(!self.has_leader),
+            under_replicated: usize::from(
+                self.in_sync < if self.is_growing { self.replicas } else { factor },
+            ),
+            under_min_isr: usize::from(self.in_sync < self.effective_min_insync_replicas()),
+        }
+    }
+}
+
+/// Whether a reassignment that removes `removing` replicas is one by which an internal topic grows with the cluster.
+pub fn is_growing(topic: &str, removing: usize) -> bool {
+    is_internal(topic) && removing == 0
+}
+
+/// How many partitions have each problem.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PartitionProblems {
+    /// They have no leader.
+    pub offline: usize,
+    /// A replica is not in sync, other than one that a reassignment is adding to a topic of users.
+    pub under_replicated: usize,
+    /// They reject writes with `acks=all`.
+    pub under_min_isr: usize,
+}
+
+impl PartitionProblems {
+    /// Of a topic in the metadata.
+    pub fn of_topic(
+        topic: &TopicImage,
+        defaults: &TopicDefaults,
+        format: FormatVersion,
+    ) -> PartitionProblems {
+        let least = replication_config(&topic.configs, defaults).min_insync_replicas;
+        let mut problems = PartitionProblems::default();
+        for state in &topic.partitions {
+            let is_growing = is_growing(&topic.name, state.removing_replicas.len());
+            problems += Replication { is_growing, ..Replication::of(state, least, format) }.problems();
+        }
+        problems
+    }
+
+    /// Whether there is any.
+    pub fn is_any(self) -> bool {
+        self != PartitionProblems::default()
+    }
+}
+
+impl AddAssign for PartitionProblems {
+    fn add_assign(&mut self, other: Self) {
+        self.offline += other.offline;
+        self.under_replicated += other.under_replicated;
+        self.under_min_isr += other.under_min_isr;
+    }
+}
+
+/// A member of the metadata quorum, as its leader sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct Member {
+    /// The node id.
+    pub id: i32,
+    /// Whether it is a voter or an observer.
+    pub is_voter: bool,
+    /// Whether the leader has heard from it recently.
+    pub is_responding: bool,
+    /// Whether it has committed entries that the leader lacks.
+    pub has_diverged: bool,
+}
+
+/// What is known about a cluster at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct Observation {
+    /// The quorum has no leader.
+    pub lacks_controller: bool,
+    /// Registered brokers that are fenced.
+    pub brokers_down: Vec<i32>,
+    /// Empty if the leader did not describe the quorum.
+    pub members: Vec<Member>,
+    /// Of all topics.
+    pub partitions: PartitionProblems,
+    /// What brokers report about themselves.
+    pub reported: Vec<Problem>,
+}
+
+impl Observation {
+    /// The part that the metadata shows.
+    pub fn of_metadata<'a>(
+        brokers: impl Iterator<Item = &'a BrokerRegistration>,
+        topics: impl Iterator<Item = &'a TopicImage>,
+        defaults: &TopicDefaults,
+        format: FormatVersion,
+    ) -> Observation {
+        let mut partitions = PartitionProblems::default();
+        let mut damaged: BTreeMap<i32, (usize, String)> = BTreeMap::new();
+        for topic in topics {
+            partitions += PartitionProblems::of_topic(topic, defaults, format);
+            for (index, state) in topic.indexed_partitions() {
+                for broker in &state.damaged_replicas {
+                    damaged.entry(broker.0).or_insert_with(|| (0, format!("{}-{index}", topic.name))).0 += 1;
+                }
+            }
+        }
+        let damaged =
+            damaged.into_iter().map(|(broker, (count, first))| Problem::damaged(broker, count, &first));
+        let (down, up): (Vec<_>, Vec<_>) = brokers.partition(|broker| broker.fenced);
+        let degraded = up.iter().filter(|broker| !broker.log_dirs.offline.is_empty());
+        let degraded =
+            degraded.map(|broker| Problem::directories_offline(broker.id.0, broker.log_dirs.offline.len()));
+        Observation {
+            brokers_down: down.iter().map(|broker| broker.id.0).collect(),
+            partitions,
+            reported: damaged.chain(degraded).collect(),
+            ..Observation::default()
+        }
+    }
+
+    /// Empty if the cluster is healthy.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind: ProblemKind, text: String| problems.push(Problem { kind, text });
+        if self.lacks_controller {
+            add(ProblemKind::NoController, "the metadata quorum has no leader".to_owned());
+        }
+        let diverged: Vec<i32> =
+            self.members.iter().filter(|member| member.has_diverged).map(|member| member.id).collect();
+        for id in &diverged {
+            let text =
+                format!("node {id} has committed metadata that the quorum has lost: {DIVERGED_ADVICE}");
+            add(ProblemKind::Diverged, text);
+        }
+        for id in self.brokers_down.iter().filter(|id| !diverged.contains(id)) {
+            add(ProblemKind::BrokerDown, format!("broker {id} is down"));
+        }
+        for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding) {
+            if !self.brokers_down.contains(id) && !diverged.contains(id) {
+                add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
+            }
+        }
+        // A running observer counts although it does not respond for a moment after each election and membership change.
+        let is_running = |id: &i32| !self.brokers_down.contains(id) && !diverged.contains(id);
+        let observers = self.members.iter().filter(|member| !member.is_voter && is_running(&member.id));
+        let observer = observers.min_by_key(|member| !member.is_responding);
+        if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {
+            let text = format!(
+                "the metadata quorum has two voters and fails if either stops; add a third, for example with 'brokerctl quorum add {id}'"
+            );
+            add(ProblemKind::TwoVoters, text);
+        }
+        let PartitionProblems { offline, under_replicated, under_min_isr } = self.partitions;
+        for (kind, count, what) in [
+            (
+                ProblemKind::Offline,
+                offline,
+                "offline (start their brokers, or see 'brokerctl partition elect --unclean TOPIC')",
+            ),
+            (ProblemKind::UnderReplicated, under_replicated, "under-replicated"),
+            (ProblemKind::UnderMinIsr, under_min_isr, "under min.insync.replicas"),
+        ] {
+            if count > 0 {
+                add(kind, format!("{} {what}", counted(count, "partition")));
+            }
+        }
+        problems.extend(self.reported.iter().cloned());
+        problems
+    }
+
+    /// A caveat about a cluster of several nodes whose quorum is too small to survive a failure. Small clusters are set up that way
+    /// on purpose, so it is not a problem.
+    pub fn caveat(&self) -> Option<&'static str> {
+        (self.members.len() > 1 && self.voters().count() < 3).then_some(
+            "with fewer than three voters, the metadata quorum does not survive the failure of a voter",
+        )
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `V` is a voter and `O` an observer; lower case is silent. Ids start at 1.
+    fn kinds(members: &str, brokers_down: &[i32]) -> Vec<ProblemKind> {
+        let member = |(id, code): (i32, char)| Member {
+            id,
+            is_voter: code.eq_ignore_ascii_case(&'v'),
+            is_responding: code.is_uppercase(),
+            has_diverged: false,
+        };
+        let observation = Observation {
+            members: (1..).zip(members.chars()).map(member).collect(),
+            brokers_down: brokers_down.to_vec(),
+            ..Observation::default()
+        };
+        observation.problems().iter().map(|problem| problem.kind).collect()
+    }
+
+    #[test]
+    fn a_silent_voter_is_reported_once_and_a_silent_observer_not_at_all() {
+        assert_eq!(kinds("VVVo", &[]), []);
+        assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterSilent]);
+        assert_eq!(kinds("VVv", &[3]), [ProblemKind::BrokerDown]);
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_is_missed_only_by_a_growing_internal_topic() {
+        for (topic, removing, missing) in
+            [("t", 0, 0), ("__consumer_offsets", 1, 0), ("__consumer_offsets", 0, 1)]
+        {
+            let is_growing = is_growing(topic, removing);
+            let replication = Replication {
+                has_leader: true,
+                replicas: 2,
+                adding: 1,
+                is_growing,
+                in_sync: 1,
+                min_insync_replicas: 2,
+                format: FormatVersion::V2,
+            };
+            assert_eq!(Replication { format: FormatVersion::V1, ..replication }.problems().under_min_isr, 1);
+            assert_eq!(
+                replication.problems(),
+                PartitionProblems { under_replicated: missing, ..Default::default() }
+            );
+        }
+    }
+
+    #[test]
+    fn two_voters_are_a_problem_only_while_a_third_could_be_added() {
+        assert_eq!(kinds("VVO", &[]), [ProblemKind::TwoVoters]);
+        assert_eq!(kinds("VVo", &[]), [ProblemKind::TwoVoters]);
+        assert_eq!(kinds("VVo", &[3]), [ProblemKind::BrokerDown]);
+        for members in ["VV", "VOO"] {
+            assert_eq!(kinds(members, &[]), [], "{members}");
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! What can change in the metadata: one record for each change.
+
+use std::sync::Arc;
+
+use coord_base::config::ConfigResourceType;
+use coord_base::security::quotas::{QuotaEntity, QuotaKey, QuotaValue};
+use coord_base::security::{AclBinding, DelegationToken, ScramCredential};
+use coord_base::types::{BrokerId, PartitionId};
+use protocol::sasl::scram::Mechanism;
+use uuid::Uuid;
+
+use super::image::{BrokerRegistration, NodeDirectory};
+use super::partition::PartitionImage;
+
+/// One change of the metadata.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MetadataRecord {
+    /// Nothing; proves that the log can be written.
+    NoOp,
+    /// The cluster's identity, the first record of every log.
+    Cluster {
+        /// The cluster's id; clients see it as 22 characters of base64.
+        cluster_id: Uuid,
+    },
+    /// A broker has started (again).
+    RegisterBroker(BrokerRegistration),
+    /// A broker has left for good.
+    UnregisterBroker {
+        /// Which broker.
+        broker_id: BrokerId,
+        /// The registration that ends.
+        broker_epoch: i64,
+    },
+    /// A broker has been fenced or unfenced.
+    BrokerFencing {
+        /// Which broker.
+        broker_id: BrokerId,
+        /// Its current registration.
+        broker_epoch: i64,
+        /// The new state.
+        fenced: bool,
+    },
+    /// A topic was created, with everything that it has from the start.
+    Topic {
+        /// The new topic's id.
+        topic_id: Uuid,
+        /// Its name.
+        name: Arc<str>,
+        /// Configs that differ from the defaults, sorted by name.
+        configs: Vec<(String, String)>,
+        /// Partitions 0 and up.
+        partitions: Vec<Arc<PartitionImage>>,
+    },
+    /// A topic was deleted with all its partitions and configs.
+    RemoveTopic {
+        /// Which topic.
+        topic_id: Uuid,
+    },
+    /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored from. Ids of existing topics are
+    /// ignored. Requires format version 3.
+    DeletedTopics {
+        /// Oldest first.
+        topic_ids: Vec<Uuid>,
+    },
+    /// These controllers have written the next records. A controller's first entry has its own tenure. Requires format version 3.
+    Tenures {
+        /// Oldest first.
+        tenures: Vec<super::lineage::Tenure>,
+    },
+    /// Partitions were added to a topic.
+    Partitions {
+        /// Which topic.
+        topic_id: Uuid,
+        /// The index of the first new partition: the number of partitions before.
+        first_partition: PartitionId,
+        /// The new partitions.
+        partitions: Vec<Arc<PartitionImage>>,
+    },
+    /// The state of one partition changed: replicas, in-sync replicas, leader or epochs.
+    PartitionChange {
+        /// Which topic.
+        topic_id: Uuid,
+        /// Which partition.
+        partition: PartitionId,
+        /// The whole new state.
+        state: Arc<PartitionImage>,
+    },
+    /// One config of a topic changed.
+    TopicConfig {
+        /// Which topic.
+        topic_id: Uuid,
+        /// The config's name.
+        config: String,
+        /// The new value; `None` goes back to the default.
+        value: Option<String>,
+    },
+    /// A block of producer ids was handed to a broker.
+    ProducerIds {
+        /// The broker that may use the ids below `next_producer_id`.
+        broker_id: BrokerId,
+        /// Its registration.
+        broker_epoch: i64,
+        /// The first id that nobody has.
+        next_producer_id: i64,
+    },
+    /// The cluster has a backup in the bucket, or a restore begins or ends.
+    Backup(super::Backup),
+    /// A feature's finalized level.
+    FeatureLevel {
+        /// The feature, e.g. `transaction.version`.
+        feature: String,
+        /// The level; 0 removes the feature.
+        level: i16,
+    },
+    /// The end of a snapshot: the image is that of the log before this offset.
+    SnapshotEnd {
+        /// The offset that the next record of the log gets.
+        next_offset: i64,
+    },
+    /// One config of a broker, of all brokers or of a group changed. (Those of topics have records of their own, by the topic's id.)
+    ResourceConfig {
+        /// What kind of resource.
+        resource_type: ConfigResourceType,
+        /// Which; the empty name of a broker stands for all.
+        resource_name: String,
+        /// The config's name.
+        config: String,
+        /// The new value; `None` goes back to the default.
+        value: Option<String>,
+    },
+    /// A node keeps its data in this directory from now on, and is reached there. A nil directory removes the node.
+    NodeDirectory(NodeDirectory),
+    /// An entry of an access control list was added or removed.
+    AccessControlEntry {
+        /// The entry.
+        entry: AclBinding,
+        /// Whether it is gone.
+        is_removed: bool,
+    },
+    /// A user has a new password, or none any more.
+    ScramCredential {
+        /// The user's name.
+        user: String,
+        /// For which mechanism.
+        mechanism: Mechanism,
+        /// What is kept of the password; `None` removes it.
+        credential: Option<ScramCredential>,
+    },
+    /// A delegation token was made, changed or removed.
+    DelegationToken {
+        /// The token.
+        token: DelegationToken,
+        /// Whether it is gone.
+        is_removed: bool,
+    },
+    /// A quota has a new value, or none any more.
+    ClientQuota {
+        /// Whom it is for.
+        entity: QuotaEntity,
+        /// What is limited.
+        key: QuotaKey,
+        /// The new value; `None` removes it.
+        value: Option<QuotaValue>,
+    },
+}
+
+impl MetadataRecord {
+    /// The record's name, for logs and errors.
+    pub fn name(&self) -> &'static str {
+        Kind::of(self).name()
+    }
+}
+
+/// Writes [`Kind`] from one table. A row is the kind's number in the log, which never changes, its name, which is that of the record, and the newest version
+/// of its body.
+macro_rules! kinds {
+    ($($number:literal $name:ident $newest_version:literal;)*) => {
+        /// The kinds of records.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(super) enum Kind {
+            $($name,)*
+        }
+
+        impl Kind {
+            /// The kind of a record.
+            pub(super) fn of(record: &MetadataRecord) -> Kind {
+                match record {
+                    $(MetadataRecord::$name { .. } => Kind::$name,)*
+                }
+            }
+
+            /// The kind of this number; none if only a newer version knows it.
+            pub(super) fn from_number(number: u8) -> Option<Kind> {
+                match number {
+                    $($number => Some(Kind::$name),)*
+                    _ => None,
+                }
+            }
+
+            /// The kind's number in the log.
+            pub(super) fn number(self) -> u8 {
+                match self {
+                    $(Kind::$name => $number,)*
+                }
+            }
+
+            /// The kind's name, for logs and errors.
+            pub(super) fn name(self) -> &'static str {
+                match self {
+                    $(Kind::$name => stringify!($name),)*
+                }
+            }
+
+            /// The newest version of the kind's body.
+            pub(super) fn newest_version(self) -> u8 {
+                match self {
+                    $(Kind::$name => $newest_version,)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    0 NoOp 0;
+    1 Cluster 0;
+    2 RegisterBroker 3;
+    3 UnregisterBroker 0;
+    4 BrokerFencing 0;
+    5 Topic 4;
+    6 RemoveTopic 0;
+    7 Partitions 4;
+    8 PartitionChange 4;
+    9 TopicConfig 0;
+    10 ProducerIds 0;
+    11 FeatureLevel 0;
+    12 SnapshotEnd 0;
+    13 ResourceConfig 0;
+    14 NodeDirectory 0;
+    15 AccessControlEntry 0;
+    16 ScramCredential 0;
+    17 ClientQuota 0;
+    18 DelegationToken 0;
+    19 Backup 0;
+    20 DeletedTopics 0;
+    21 Tenures 0;
+}

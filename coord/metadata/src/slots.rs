@@ -1,0 +1,78 @@
+//! Which shard of a [directory](super::log_dirs) owns a replica.
+//!
+//! The owner depends only on the metadata and the directory's number of shards. A partition's slots never change, because its latest records are in its owner's
+//! journal.
+
+mod assign;
+
+use coord_base::types::BrokerId;
+use storage::TopicIdPartition;
+
+pub(super) use assign::SlotAssigner;
+
+/// A replica belongs to shard `slot mod shards`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Slots {
+    /// Replicas that share a slot replicate from core to core. It also applies to replicas that are added later.
+    pub shared: u32,
+    /// Brokers that have several directories, or on which the shared slot would have left the topic unbalanced.
+    pub exceptions: Box<[(BrokerId, u32)]>,
+}
+
+impl Slots {
+    fn of(&self, broker: BrokerId) -> u32 {
+        self.exceptions.iter().find(|(id, _)| *id == broker).map_or(self.shared, |(_, slot)| *slot)
+    }
+}
+
+/// The shard that owns the partition in a directory with so many `shards`. Partitions from format version 1 have no slots.
+#[inline]
+pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, shards: usize) -> usize {
+    assert!(shards > 0, "a broker has at least one shard");
+    match slots {
+        Some(slots) => slots.of(broker) as usize % shards,
+        None => hashed_shard(id, shards),
+    }
+}
+
+/// Part of the data format: never change it.
+fn hashed_shard(id: &TopicIdPartition, shards: usize) -> usize {
+    let (high, low) = id.topic_id.as_u64_pair();
+    let hash = mixed(mixed(high ^ mixed(low)).wrapping_add(id.partition.0 as u32 as u64));
+    ((hash as u128 * shards as u128) >> 64) as usize
+}
+
+/// The finalizer of SplitMix64: every input bit changes every output bit with probability one half.
+fn mixed(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use coord_base::types::PartitionId;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn hashed(topic_id: u128, partition: i32, shards: usize) -> usize {
+        let id = TopicIdPartition::new(Uuid::from_u128(topic_id), PartitionId(partition));
+        shard_of(&id, None, BrokerId(1), shards)
+    }
+
+    #[test]
+    fn the_owner_of_a_partition_without_slots_never_changes_between_releases() {
+        let topic_id = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
+        let owners: Vec<usize> = (0..16).map(|partition| hashed(topic_id, partition, 8)).collect();
+        assert_eq!(owners, [3, 0, 1, 4, 2, 5, 6, 5, 6, 1, 5, 7, 6, 3, 2, 3]);
+    }
+
+    #[test]
+    fn an_exception_applies_to_its_broker_only() {
+        let id = TopicIdPartition::new(Uuid::nil(), PartitionId(0));
+        let slots = Slots { shared: 11, exceptions: [(BrokerId(2), 5)].into() };
+        let owners = [1, 2, 3].map(|broker| shard_of(&id, Some(&slots), BrokerId(broker), 8));
+        assert_eq!(owners, [3, 5, 3]);
+    }
+}

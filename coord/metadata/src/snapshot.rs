@@ -1,0 +1,80 @@
+//! An image as records: what the metadata log is replaced by when it has grown.
+
+use coord_base::types::BrokerId;
+use storage::data_dir::FormatVersion;
+
+use super::image::{MetadataImage, SecurityImage};
+use super::record::MetadataRecord;
+
+impl MetadataImage {
+    /// The records from which an empty image becomes equal to this one, ending with [`MetadataRecord::SnapshotEnd`]. Each may be
+    /// stored as an entry of its own, as long as they are replaced together. Deletions are included from format version 3 on.
+    pub fn snapshot(&self) -> Vec<MetadataRecord> {
+        let mut records = Vec::with_capacity(self.topic_count() + 8);
+        if !self.cluster_id().is_nil() {
+            records.push(MetadataRecord::Cluster { cluster_id: self.cluster_id() });
+        }
+        for (feature, level) in self.features() {
+            records.push(MetadataRecord::FeatureLevel { feature: feature.clone(), level: *level });
+        }
+        records.extend(self.brokers().cloned().map(MetadataRecord::RegisterBroker));
+        records.extend(self.nodes().cloned().map(MetadataRecord::NodeDirectory));
+        records.extend(self.backup().cloned().map(MetadataRecord::Backup));
+        if self.next_producer_id() > 0 {
+            records.push(MetadataRecord::ProducerIds {
+                broker_id: BrokerId(0),
+                broker_epoch: 0,
+                next_producer_id: self.next_producer_id(),
+            });
+        }
+        for (resource_type, resource_name, configs) in self.configured_resources() {
+            records.extend(configs.iter().map(|(config, value)| MetadataRecord::ResourceConfig {
+                resource_type,
+                resource_name: resource_name.to_owned(),
+                config: config.clone(),
+                value: Some(value.clone()),
+            }));
+        }
+        let SecurityImage { acls, credentials, quotas, tokens } = &**self.security();
+        records.extend(
+            acls.iter()
+                .map(|entry| MetadataRecord::AccessControlEntry { entry: entry.clone(), is_removed: false }),
+        );
+        for user in credentials.users() {
+            records.extend(credentials.of(user).map(|(mechanism, credential)| {
+                let credential = Some(credential.clone());
+                MetadataRecord::ScramCredential { user: user.to_owned(), mechanism, credential }
+            }));
+        }
+        for (entity, of_entity) in quotas.iter() {
+            records.extend(of_entity.iter().map(|(key, value)| MetadataRecord::ClientQuota {
+                entity: entity.clone(),
+                key: *key,
+                value: Some(*value),
+            }));
+        }
+        records.extend(
+            tokens
+                .iter()
+                .map(|token| MetadataRecord::DelegationToken { token: token.clone(), is_removed: false }),
+        );
+        let topic_ids: Vec<_> = self.deleted_topics().collect();
+        if self.format_version() >= FormatVersion::V3 && !topic_ids.is_empty() {
+            records.push(MetadataRecord::DeletedTopics { topic_ids });
+        }
+        let tenures: Vec<_> = self.tenures().collect();
+        if !tenures.is_empty() {
+            records.push(MetadataRecord::Tenures { tenures });
+        }
+        for topic in self.topics() {
+            records.push(MetadataRecord::Topic {
+                topic_id: topic.id,
+                name: topic.name.clone(),
+                configs: topic.configs.clone().into_iter().collect(),
+                partitions: topic.partitions.clone(),
+            });
+        }
+        records.push(MetadataRecord::SnapshotEnd { next_offset: self.next_offset() });
+        records
+    }
+}

@@ -1,0 +1,138 @@
+//! Random histories in which one voter is rolled back to a backup while another is behind.
+
+use coord_base::types::BrokerId;
+
+use super::cluster::Cluster;
+use super::schedule::Random;
+
+const SEEDS: u64 = 300;
+
+/// A quorum in which only `intact` still has some committed entries.
+struct Accident {
+    cluster: Cluster,
+    random: Random,
+    intact: BrokerId,
+    others: [BrokerId; 2],
+    /// What `intact` has committed.
+    acknowledged: Vec<u64>,
+    proposals: u64,
+}
+
+impl Accident {
+    fn new(seed: u64) -> Self {
+        let mut random = Random(seed);
+        let first = random.below(3) as i32;
+        let [intact, restored, behind] = [0, 1, 2].map(|step| BrokerId((first + step) % 3));
+        let (cluster, others) = (Cluster::new(3, seed), [restored, behind]);
+        let mut it = Accident { cluster, random, intact, others, acknowledged: Vec::new(), proposals: 0 };
+        it.work(&[intact, restored, behind]);
+        let backup = it.cluster.back_up(restored);
+        it.cluster.crash(behind, 0);
+        it.commit();
+        it.work(&[intact, restored]);
+        it.acknowledged = it.cluster.image(intact).to_vec();
+        it.cluster.may_diverge = true;
+        it.cluster.restore(restored, backup);
+        it.cluster.restart(behind);
+        it
+    }
+
+    fn commit(&mut self) {
+        self.cluster.settle(50);
+        let leader = self.cluster.elect();
+        self.proposals += 1;
+        self.cluster.propose(leader, self.proposals).unwrap();
+        self.cluster.settle(3);
+    }
+
+    /// Commits entries and restarts the `running` nodes, in random order.
+    fn work(&mut self, running: &[BrokerId]) {
+        self.cluster.elect();
+        for _ in 0..self.random.below(5) {
+            match self.random.below(2) {
+                0 => self.commit(),
+                _ => {
+                    running.iter().for_each(|id| self.cluster.crash(*id, 0));
+                    running.iter().for_each(|id| self.cluster.restart(*id));
+                    self.cluster.elect();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn nothing_is_lost_while_the_intact_voter_is_reachable() {
+    for seed in 0..SEEDS {
+        let Accident { mut cluster, mut random, intact, acknowledged, .. } = Accident::new(seed);
+        if random.below(2) == 0 {
+            cluster.crash(intact, 0);
+            cluster.restart(intact);
+        }
+        cluster.settle(100);
+        assert_eq!(cluster.image(intact), acknowledged, "seed {seed}");
+        for id in cluster.ids() {
+            assert!(!cluster.node(id).has_diverged(), "seed {seed}");
+            assert!(acknowledged.starts_with(cluster.image(id)), "seed {seed}");
+        }
+        let leader = cluster.elect();
+        assert_eq!(cluster.image(leader), acknowledged, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
+    let mut reported = 0;
+    for seed in 0..SEEDS {
+        let mut it = Accident::new(seed);
+        let (intact, others) = (it.intact, it.others);
+        it.cluster.crash(intact, 0);
+        it.cluster.network.clear();
+        it.work(&others);
+        let committed = others.map(|id| it.cluster.image(id).to_vec());
+        let cluster = &mut it.cluster;
+        cluster.restart(intact);
+        cluster.settle(100);
+
+        for (id, before) in others.iter().zip(&committed).chain([(&intact, &it.acknowledged)]) {
+            assert!(cluster.image(*id).starts_with(before), "seed {seed}: node {id} has lost entries");
+        }
+        let following: Vec<_> =
+            cluster.ids().into_iter().filter(|id| !cluster.node(*id).has_diverged()).collect();
+        for id in &following {
+            assert_eq!(cluster.image(*id), cluster.image(following[0]), "seed {seed}");
+        }
+        if following.len() == 2 {
+            let leader = cluster.elect();
+            let members = cluster.node(leader).member_status();
+            assert!(members.iter().all(|it| it.has_diverged != following.contains(&it.id)), "seed {seed}");
+            reported += 1;
+        }
+    }
+    assert!(reported > SEEDS / 2, "{reported}");
+}
+
+#[test]
+fn a_frozen_leader_does_not_stop_a_majority_that_has_the_same_term() {
+    let mut equal_terms = 0;
+    for seed in 0..SEEDS {
+        let mut it = Accident::new(seed);
+        let (intact, others) = (it.intact, it.others);
+        it.cluster.network.clear();
+        it.cluster.frozen = Some(intact);
+        it.work(&others);
+        it.commit();
+        let leader = it.cluster.elect();
+        let cluster = &mut it.cluster;
+        if cluster.node(intact).may_decide() && cluster.node(intact).term() == cluster.node(leader).term() {
+            equal_terms += 1;
+            cluster.frozen = None;
+            cluster.propose(intact, u64::MAX).unwrap();
+            cluster.settle(100);
+            let diverged: Vec<_> =
+                cluster.ids().into_iter().filter(|id| cluster.node(*id).has_diverged()).collect();
+            assert_eq!(diverged, [intact], "seed {seed}");
+        }
+    }
+    assert!(equal_terms > 0);
+}

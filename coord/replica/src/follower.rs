@@ -1,0 +1,248 @@
+//! A follower's decisions: whether batches continue its log, what of its log must go first, and what it may acknowledge.
+
+use coord_base::types::{BrokerId, LeaderEpoch};
+use storage::Offset;
+
+use super::message::{Append, BatchSpan};
+use super::positions::LogPositions;
+
+/// How far a leader was when it last said so.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LeaderPositions {
+    /// Below it everything was committed.
+    pub high_watermark: Offset,
+    /// The end of its log.
+    pub log_end_offset: Offset,
+}
+
+/// A follower of one leader in one epoch.
+#[derive(Debug, Clone)]
+pub(super) struct Follower {
+    pub(super) leader: BrokerId,
+    /// Below it this log is proved to be the leader's; nothing is before the first batch that fitted.
+    pub(super) match_end: Option<Offset>,
+    /// What the leader has heard last.
+    pub(super) acknowledged: Offset,
+    /// What the leader has said last of its own log.
+    pub(super) leader_positions: LeaderPositions,
+    /// The log start offset that the leader has heard last, and in which of its rounds.
+    pub(super) reported_log_start: Option<(u32, Offset)>,
+}
+
+impl Follower {
+    pub(super) fn new(leader: BrokerId) -> Self {
+        let leader_positions = LeaderPositions::default();
+        Follower {
+            leader,
+            match_end: None,
+            acknowledged: Offset::ZERO,
+            leader_positions,
+            reported_log_start: None,
+        }
+    }
+}
+
+/// What the shell does with the batches of an [`Append`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AppendOutcome {
+    /// Nothing is stored: the message is out of date, or does not fit (the leader is told where the logs may agree).
+    Refused,
+    /// The message contradicts what cannot be contradicted (committed records would go, or its parts do not belong together): leader or follower is broken.
+    /// Take the partition offline.
+    Corrupt(&'static str),
+    /// The records from `common_end` on were lost in an unclean election. Truncate the log to its last batch below that offset, call
+    /// [`Replica::truncated_to`](super::Replica::truncated_to), and pass the message again.
+    Diverged {
+        /// The logs agree below this offset.
+        common_end: Offset,
+    },
+    /// In this order: drop everything and go on at `restart_at`; truncate to `truncate_to`; append the batches after the first `skip`; forget what lies
+    /// below `log_start_offset`.
+    Store {
+        /// This log has nothing that continues the leader's at this offset.
+        restart_at: Option<Offset>,
+        /// The log ends here before the batches are appended; what is cut off was never committed.
+        truncate_to: Option<Offset>,
+        /// Batches at the start of the message that the log has.
+        skip: usize,
+        /// The leader's log begins here, and so shall this one.
+        log_start_offset: Option<Offset>,
+    },
+}
+
+/// How a message relates to a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    /// The logs may agree at the end of this epoch, and not later.
+    Position(LeaderEpoch, Offset),
+    /// The message makes no sense.
+    Malformed(&'static str),
+    /// The logs agree up to the message's start; see [`AppendOutcome::Store`].
+    Fits(Fitting),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fitting {
+    pub(super) restart_at: Option<Offset>,
+    pub(super) truncate_to: Option<Offset>,
+    pub(super) skip: usize,
+    /// Up to where the logs agree once the batches are stored.
+    pub(super) match_end: Offset,
+}
+
+impl Fitting {
+    /// Drops the log, which then consists of the message's batches.
+    fn restart(append: &Append, batches: &[BatchSpan]) -> Self {
+        let match_end = batches.last().map_or(append.previous_end, |last| last.end_offset);
+        Fitting { restart_at: Some(append.previous_end), truncate_to: None, skip: 0, match_end }
+    }
+
+    /// Keeps the committed records that lie in a gap of the leader's compacted log.
+    pub(super) fn keeping_committed(
+        self,
+        log: &LogPositions,
+        committed: Offset,
+        batches: &[BatchSpan],
+    ) -> Self {
+        let (Some(to), Some(next)) = (self.truncate_to, batches.get(self.skip)) else { return self };
+        let kept = committed.min(next.base_offset);
+        match kept > to && log.epoch_before(kept) <= next.leader_epoch {
+            true => Fitting { truncate_to: (kept < log.end()).then_some(kept), ..self },
+            false => self,
+        }
+    }
+}
+
+/// Compares a message of the current leader with the log, of which everything below `proved` is known to be the leader's. A stretch of the log agrees with
+/// the leader's if the record before it has the same epoch at the same offset: an epoch has one leader, and that one gives an offset once.
+pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, batches: &[BatchSpan]) -> Fit {
+    if batches.iter().any(|batch| batch.base_offset < log.start() && log.start() < batch.end_offset) {
+        return Fit::Malformed("batch spans the log start offset");
+    }
+    let from = append.previous_end;
+    let match_end = batches.last().map_or(from, |last| last.end_offset);
+    // What this log has deleted was committed: below its start there is nothing to compare.
+    let is_proved = from <= log.start() || proved.is_some_and(|end| from <= end);
+    let is_known = append.previous_epoch != LeaderEpoch::UNKNOWN;
+    if from <= log.end() && (is_proved || is_known && log.epoch_before(from) == append.previous_epoch) {
+        return Fit::Fits(continued(log, proved, append, batches, match_end));
+    }
+    if from != append.log_start_offset {
+        return position(log, append);
+    }
+    // Here the leader's log begins, and what lies before it the leader has deleted.
+    let restart = Fit::Fits(Fitting::restart(append, batches));
+    if from > log.end() || is_known {
+        return restart;
+    }
+    match batches.first() {
+        // The epoch before its first record is not known any more, but that record tells as much.
+        Some(first) if has(log, first) => Fit::Fits(continued(log, proved, append, batches, match_end)),
+        Some(_) => restart,
+        None if append.log_end_offset == from => restart,
+        None => position(log, append),
+    }
+}
+
+/// Responds as an empty log would, and drops the log once the leader sends from the start of its own.
+pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
+    match append.previous_end == append.log_start_offset {
+        true => Fit::Fits(Fitting::restart(append, batches)),
+        false => Fit::Position(LeaderEpoch::UNKNOWN, Offset::ZERO),
+    }
+}
+
+/// What is wrong with a message, whatever the follower's log holds.
+pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
+    let mut end = append.previous_end;
+    let mut epoch = append.previous_epoch;
+    for batch in batches {
+        if batch.base_offset < end || batch.end_offset <= batch.base_offset {
+            return Some("leader sent overlapping batches");
+        }
+        if batch.leader_epoch < epoch || batch.leader_epoch > append.leader_epoch {
+            return Some("leader sent batches with decreasing epochs");
+        }
+        end = batch.end_offset;
+        epoch = batch.leader_epoch;
+    }
+    let is_within = append.log_start_offset <= append.previous_end && end <= append.log_end_offset;
+    (!is_within).then_some("leader sent records outside its own log")
+}
+
+fn position(log: &LogPositions, append: &Append) -> Fit {
+    let (epoch, end) = log.end_of(append.previous_epoch);
+    Fit::Position(epoch, end)
+}
+
+fn has(log: &LogPositions, batch: &BatchSpan) -> bool {
+    batch.end_offset <= log.start()
+        || batch.end_offset <= log.end() && log.epoch_at(batch.base_offset) == batch.leader_epoch
+}
+
+fn continued(
+    log: &LogPositions,
+    proved: Option<Offset>,
+    append: &Append,
+    batches: &[BatchSpan],
+    match_end: Offset,
+) -> Fitting {
+    let skip = batches.iter().take_while(|batch| has(log, batch)).count();
+    // Also when the next batch begins later: what lies in between, compaction has removed from the leader's log, and this one may have something else there.
+    let agreed = batches[..skip].last().map_or(append.previous_end, |last| last.end_offset).max(log.start());
+    // Unless it has come from this leader, which has compacted its log since.
+    let kept = batches.get(skip).and_then(|next| proved.map(|end| end.min(next.base_offset)));
+    let agreed = agreed.max(kept.unwrap_or(agreed));
+    let truncate_to = (skip < batches.len() && agreed < log.end()).then_some(agreed);
+    Fitting { restart_at: None, truncate_to, skip, match_end }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::partition::leader_epoch::EpochEntry;
+
+    use super::*;
+
+    #[test]
+    fn what_a_leader_has_sent_and_then_compacted_away_stays_in_a_follower() {
+        let epoch = LeaderEpoch(3);
+        let log =
+            LogPositions::recovered(Offset(0), Offset(9), [EpochEntry { epoch, start_offset: Offset(0) }]);
+        let batch = |base: i64| BatchSpan {
+            leader_epoch: epoch,
+            base_offset: Offset(base),
+            end_offset: Offset(base + 1),
+        };
+        let append = Append {
+            leader_epoch: epoch,
+            round: 2,
+            previous_end: Offset(7),
+            previous_epoch: epoch,
+            high_watermark: Offset(28),
+            log_start_offset: Offset(0),
+            log_end_offset: Offset(28),
+        };
+        let truncate_to = |proved, batches: &[BatchSpan]| match fit(&log, proved, &append, batches) {
+            Fit::Fits(Fitting { truncate_to, .. }) => truncate_to,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(truncate_to(Some(Offset(9)), &[batch(7), batch(27)]), None);
+        assert_eq!(truncate_to(Some(Offset(8)), &[batch(7), batch(27)]), Some(Offset(8)));
+        assert_eq!(truncate_to(None, &[batch(27)]), Some(Offset(7)));
+    }
+
+    #[test]
+    fn committed_records_stay_where_a_compacted_leader_has_a_gap() {
+        let first = EpochEntry { epoch: LeaderEpoch(1), start_offset: Offset(0) };
+        let truncate_to = |end: i64, next: i64| {
+            let log = LogPositions::recovered(Offset(0), Offset(end), [first]);
+            let (base_offset, end_offset) = (Offset(next), Offset(next + 1));
+            let fitting =
+                Fitting { restart_at: None, truncate_to: Some(Offset(0)), skip: 0, match_end: end_offset };
+            let batch = BatchSpan { leader_epoch: LeaderEpoch(2), base_offset, end_offset };
+            fitting.keeping_committed(&log, Offset(6), &[batch]).truncate_to
+        };
+        assert_eq!((truncate_to(6, 12), truncate_to(8, 12)), (None, Some(Offset(6))));
+        assert_eq!(truncate_to(6, 3), Some(Offset(3)), "a conflict below the high watermark stays one");
+    }
+}

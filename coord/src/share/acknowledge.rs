@@ -1,0 +1,118 @@
+//! Acknowledgements: validated as a whole, then applied to all their records or to none.
+
+use std::ops::Range;
+
+use protocol::ErrorCode;
+use storage::MonotonicMs;
+
+use super::window::{Event, HolderId, SharePartition, Slot};
+use crate::group::share::state::Cause;
+
+/// More runs than a window can have.
+const RUNS_MAX: usize = 1 << 15;
+
+/// What a consumer says about a record, numbered as in requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AckType {
+    /// The offset has no record.
+    Gap,
+    /// Processed.
+    Accept,
+    /// To be delivered again.
+    Release,
+    /// Not to be delivered again.
+    Reject,
+    /// Still in progress (KIP-1222).
+    Renew,
+}
+
+/// One request's acknowledgements for one partition, in ascending order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Acknowledgements(Vec<(Range<i64>, AckType)>);
+
+impl Acknowledgements {
+    /// Reads batches of first offset, last offset and types; `None` if they are invalid.
+    pub fn parse<'a>(
+        batches: impl IntoIterator<Item = (i64, i64, &'a [i8])>,
+        may_renew: bool,
+    ) -> Option<Self> {
+        const TYPES: [AckType; 5] =
+            [AckType::Gap, AckType::Accept, AckType::Release, AckType::Reject, AckType::Renew];
+        let mut runs: Vec<(Range<i64>, AckType)> = Vec::new();
+        for (mut first, last, types) in batches {
+            let end = last.checked_add(1)?;
+            let is_ordered = runs.last().map_or(0, |(before, _)| before.end) <= first && first < end;
+            if !is_ordered || types.len() != 1 && types.len() as i64 != end - first {
+                return None;
+            }
+            for same in types.chunk_by(|a, b| a == b) {
+                let kind = *TYPES.get(usize::try_from(same[0]).ok()?)?;
+                if kind == AckType::Renew && !may_renew || runs.len() == RUNS_MAX {
+                    return None;
+                }
+                let next = if types.len() == 1 { end } else { first + same.len() as i64 };
+                runs.push((std::mem::replace(&mut first, next)..next, kind));
+            }
+        }
+        Some(Acknowledgements(runs))
+    }
+
+    /// The number of runs of one type.
+    pub fn run_count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether they change nothing that is stored.
+    pub fn only_renew(&self) -> bool {
+        self.0.iter().all(|(_, kind)| *kind == AckType::Renew)
+    }
+}
+
+impl SharePartition {
+    /// Applies acknowledgements. Offsets below the start offset are ignored.
+    ///
+    /// # Errors
+    /// INVALID_RECORD_STATE if the session does not hold one of the records; INVALID_REQUEST if one was never delivered.
+    pub fn acknowledge(
+        &mut self,
+        by: HolderId,
+        acks: &Acknowledgements,
+        now: MonotonicMs,
+    ) -> Result<(), ErrorCode> {
+        let mut held = Vec::with_capacity(acks.0.len());
+        for (offsets, kind) in &acks.0 {
+            if offsets.end > self.slots.end() {
+                return Err(if self.unfinished == 0 {
+                    ErrorCode::INVALID_RECORD_STATE
+                } else {
+                    ErrorCode::INVALID_REQUEST
+                });
+            }
+            let is_allowed = *kind != AckType::Renew || self.config.may_renew;
+            for (range, slot) in self.slots.within(offsets.clone()) {
+                match slot {
+                    Slot::Acquired { deliveries, holder, .. } if holder == by && is_allowed => {
+                        held.push((range, deliveries, *kind))
+                    }
+                    _ => return Err(ErrorCode::INVALID_RECORD_STATE),
+                }
+            }
+        }
+        for (range, deliveries, kind) in held {
+            match kind {
+                AckType::Gap => self.set(range, Slot::Finished),
+                AckType::Accept => {
+                    self.count(Event::Accepted, &range);
+                    self.set(range, Slot::Finished);
+                }
+                AckType::Release => self.release(range, deliveries, Event::Released, now),
+                AckType::Reject => self.give_up(range, deliveries, Cause::Rejected),
+                AckType::Renew => self.set(
+                    range,
+                    Slot::Acquired { deliveries, holder: by, until: now + i64::from(self.config.lock_ms) },
+                ),
+            }
+        }
+        Ok(())
+    }
+}

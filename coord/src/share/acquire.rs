@@ -1,0 +1,180 @@
+//! Which records a fetch acquires. The caller reads where [`SharePartition::wanted`] says, and offers each batch.
+
+use std::ops::Range;
+
+use storage::MonotonicMs;
+
+use super::window::{Event, HolderId, SharePartition, Slot};
+use crate::coordinator::Now;
+use crate::group::share::state::Cause;
+
+/// Rounding up to the end of a batch exceeds the limit on unfinished records by at most this many.
+const OVERSHOOT_MAX: i64 = 4_096;
+/// The delivery delay follows the wall clock, which may jump, so it is checked again after this time.
+const DELAY_CHECK_MS: i64 = 10_000;
+/// How often a batch is checked that has expired only by an unproven wall clock.
+const EXPIRY_CHECK_MS: i64 = 500;
+/// The proven clock is updated periodically. Waiting for that would stall a queue whose backlog is as old as its TTL.
+const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
+
+/// What one fetch may still acquire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Demand {
+    /// Its session.
+    pub holder: HolderId,
+    /// The number of records.
+    pub records: i64,
+    /// Whether that number is a strict limit, and not rounded up to the end of a batch (KIP-1206).
+    pub is_strict: bool,
+    /// A range of this length is not extended by the next batch.
+    pub batch_size: i64,
+    /// Whether it has acquired nothing so far.
+    pub is_first: bool,
+}
+
+/// A batch of deliverable records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Batch {
+    /// Its offsets.
+    pub offsets: Range<i64>,
+    /// Its largest timestamp; negative if it has none.
+    pub timestamp_ms: i64,
+}
+
+/// Records that a fetch has locked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Acquired {
+    /// Their offsets.
+    pub offsets: Range<i64>,
+    /// Their deliveries, including this one.
+    pub deliveries: i16,
+}
+
+impl SharePartition {
+    /// How many records above the window may be acquired. Only unfinished ones count, so a slow record does not stall the partition.
+    fn room(&self) -> i64 {
+        if self.delayed_until.is_some() { 0 } else { self.config.max_unfinished - self.unfinished }
+    }
+
+    /// The first run within `offsets` that can be acquired.
+    pub fn wanted(&self, mut offsets: Range<i64>) -> Option<Range<i64>> {
+        if let Some((first_delayed, _)) = self.delayed_until {
+            offsets.end = offsets.end.min(first_delayed).max(offsets.start);
+        }
+        let end = self.slots.end();
+        let available =
+            self.slots.within(offsets.clone()).find(|(_, slot)| matches!(slot, Slot::Available { .. }));
+        let run = available.map_or(end..offsets.end.min(end + self.room()), |(range, _)| range);
+        Some(run).filter(|run| !run.is_empty() && run.start >= offsets.start && !self.config.is_paused)
+    }
+
+    /// The available runs within `offsets`, including the part above the window, with their delivery counts.
+    fn available(&self, offsets: Range<i64>) -> Vec<(Range<i64>, i16)> {
+        let above = offsets.contains(&self.slots.end()).then(|| (self.slots.end()..offsets.end, 0));
+        let within = self.slots.within(offsets).filter_map(|(range, slot)| match slot {
+            Slot::Available { deliveries } => Some((range, deliveries)),
+            _ => None,
+        });
+        within.chain(above).collect()
+    }
+
+    /// Finishes offsets that have nothing to deliver: gaps, control batches and aborted records.
+    pub fn skip(&mut self, offsets: Range<i64>) {
+        for (range, _) in self.available(offsets) {
+            self.set(range, Slot::Finished);
+        }
+    }
+
+    /// Finishes the available records below the log start offset.
+    pub fn skip_deleted(&mut self, log_start_offset: i64) {
+        for (range, _) in self.available(0..log_start_offset) {
+            self.count(Event::Deleted, &range);
+            self.set(range, Slot::Finished);
+        }
+    }
+
+    /// Locks available records of a batch and adds them to `acquired`. Returns whether there were any.
+    pub fn acquire(
+        &mut self,
+        batch: &Batch,
+        demand: &mut Demand,
+        acquired: &mut Vec<Acquired>,
+        now: Now,
+    ) -> bool {
+        let is_expired = self.config.ttl_ms > 0
+            && batch.timestamp_ms >= 0
+            && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
+        // After a long outage or a jump of the clock, neither delivering nor dropping the batch is known to be right.
+        if is_expired && now.wall.0 - now.proven.0 > PROVEN_CLOCK_LAG_MS {
+            self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
+            return false;
+        }
+        let mut has_acquired = false;
+        for (mut range, deliveries) in self.available(batch.offsets.clone()) {
+            if range.start == self.slots.end() {
+                range.end = range.end.min(range.start + self.admit(batch, demand, now));
+            }
+            if range.is_empty() || demand.records <= 0 || self.config.is_paused {
+                break;
+            }
+            if is_expired || deliveries >= self.config.delivery_limit {
+                self.give_up(range, deliveries, if is_expired { Cause::Expired } else { Cause::Exhausted });
+                continue;
+            }
+            range.end = range.start + self.take(range.end - range.start, deliveries, demand);
+            if range.is_empty() {
+                break;
+            }
+            let (deliveries, until) = (deliveries + 1, now.monotonic + i64::from(self.config.lock_ms));
+            self.count(Event::Delivered, &range);
+            self.set(range.clone(), Slot::Acquired { deliveries, holder: demand.holder, until });
+            match acquired
+                .last_mut()
+                .filter(|last| (last.offsets.end, last.deliveries) == (range.start, deliveries))
+            {
+                Some(last)
+                    if demand.is_strict || last.offsets.end - last.offsets.start < demand.batch_size =>
+                {
+                    last.offsets.end = range.end
+                }
+                _ => acquired.push(Acquired { offsets: range, deliveries }),
+            }
+            has_acquired = true;
+        }
+        has_acquired
+    }
+
+    fn delay(&mut self, from: i64, until: MonotonicMs) {
+        let earlier = self.delayed_until.unwrap_or((from, until));
+        self.delayed_until = Some((from.min(earlier.0), until.min(earlier.1)));
+    }
+
+    /// How many records of a batch may enter the window.
+    fn admit(&mut self, batch: &Batch, demand: &Demand, now: Now) -> i64 {
+        let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
+        if self.config.delay_ms > 0 && early_ms > 0 {
+            self.delay(self.slots.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
+        }
+        match self.room() {
+            room if room <= 0 || demand.is_strict => room,
+            room => room + OVERSHOOT_MAX,
+        }
+    }
+
+    /// How many records of a run the fetch takes. Records that keep failing go out in ever smaller groups, and alone on their last delivery, so that a
+    /// poison record does not use up the deliveries of its neighbors.
+    fn take(&self, length: i64, deliveries: i16, demand: &mut Demand) -> i64 {
+        let limit = self.config.delivery_limit;
+        let halvings = deliveries - (limit - limit / 2).max(2) + 1;
+        let length = if demand.is_strict { length.min(demand.records) } else { length };
+        let taken = match halvings {
+            ..=0 => length,
+            _ if !demand.is_first => 0,
+            _ if deliveries + 1 == limit => 1,
+            _ => (length >> halvings.min(62)).max(1),
+        };
+        demand.records = if halvings > 0 { 0 } else { demand.records - taken };
+        demand.is_first = false;
+        taken
+    }
+}

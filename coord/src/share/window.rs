@@ -1,0 +1,297 @@
+//! The records from a share partition's start offset to the last one that was read.
+
+use std::ops::Range;
+
+use storage::MonotonicMs;
+
+use crate::config::group::share::ShareConfig;
+use crate::group::share::ranges::Ranges;
+use crate::group::share::state::{Cause, Progress};
+
+/// Identifies the share session that holds a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HolderId(pub u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Slot {
+    Available {
+        deliveries: i16,
+    },
+    /// Released; available once `write` is durable and the backoff has passed.
+    Waiting {
+        deliveries: i16,
+        write: u64,
+        until: MonotonicMs,
+    },
+    Acquired {
+        deliveries: i16,
+        holder: HolderId,
+        until: MonotonicMs,
+    },
+    /// Its dead letter is due once `write` is durable.
+    Archiving {
+        deliveries: i16,
+        cause: Cause,
+        write: u64,
+    },
+    Finished,
+}
+
+impl Default for Slot {
+    fn default() -> Self {
+        Slot::Available { deliveries: 0 }
+    }
+}
+
+/// What happens to records, for metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// Acquired by a fetch.
+    Delivered,
+    /// Accepted by a consumer.
+    Accepted,
+    /// Released by a consumer, or by the end of its session.
+    Released,
+    /// Rejected by a consumer.
+    Rejected,
+    /// The lock has expired.
+    TimedOut,
+    /// Out of deliveries.
+    Exhausted,
+    /// Older than the TTL.
+    Expired,
+    /// Deleted from the log before it was finished.
+    Deleted,
+}
+
+impl Event {
+    /// Their labels, in the order of the variants.
+    pub const NAMES: [&str; 8] =
+        ["delivered", "accepted", "released", "rejected", "timed_out", "exhausted", "expired", "deleted"];
+}
+
+/// The delivery state of one partition for one group.
+#[derive(Debug)]
+pub struct SharePartition {
+    pub(super) config: ShareConfig,
+    pub(super) slots: Ranges<Slot>,
+    pub(super) unfinished: i64,
+    /// No record from this offset on is due before this time.
+    pub(super) delayed_until: Option<(i64, MonotonicMs)>,
+    /// What the next write has to store.
+    changes: Option<Ranges<Progress>>,
+    next_write: u64,
+    durable_write: u64,
+    events: [u64; Event::NAMES.len()],
+}
+
+impl SharePartition {
+    /// Resumes from the stored state. Retry backoffs start again.
+    pub fn new(stored: &Ranges<Progress>, config: ShareConfig, now: MonotonicMs) -> Self {
+        let slots = Ranges::new(stored.start());
+        let mut partition = SharePartition {
+            config,
+            slots,
+            unfinished: 0,
+            delayed_until: None,
+            changes: None,
+            next_write: 1,
+            durable_write: 0,
+            events: Default::default(),
+        };
+        for (range, progress) in stored.iter() {
+            let slot = match progress {
+                Progress::Available(..=0) => Slot::default(),
+                Progress::Available(deliveries) => Slot::Waiting {
+                    deliveries,
+                    write: 0,
+                    until: now + partition.config.retry_delay_ms(deliveries, now.0),
+                },
+                Progress::Archiving(deliveries, cause) => Slot::Archiving { deliveries, cause, write: 0 },
+                Progress::Finished => Slot::Finished,
+            };
+            partition.set(range, slot);
+        }
+        partition.changes = None;
+        partition
+    }
+
+    /// The configs in force.
+    pub fn config(&self) -> &ShareConfig {
+        &self.config
+    }
+
+    /// Applies changed configs. A lowered backoff also shortens current waits.
+    pub fn set_config(&mut self, config: ShareConfig, now: MonotonicMs) {
+        if config == self.config {
+            return;
+        }
+        self.slots.update(self.slots.start()..self.slots.end(), |_, slot| match slot {
+            Slot::Waiting { deliveries, write, until } => Slot::Waiting {
+                deliveries,
+                write,
+                until: until.min(now + config.retry_delay_ms(deliveries, now.0)),
+            },
+            other => other,
+        });
+        (self.config, self.delayed_until) = (config, None);
+    }
+
+    /// The number of records in the window that are not finished.
+    pub fn unfinished(&self) -> i64 {
+        self.unfinished
+    }
+
+    /// The estimated memory of the window and its changes, in bytes.
+    pub fn bytes(&self) -> usize {
+        96 * self.slots.run_count()
+    }
+
+    /// The number of records for each [`Event`] since the last call.
+    pub fn take_events(&mut self) -> [u64; Event::NAMES.len()] {
+        std::mem::take(&mut self.events)
+    }
+
+    pub(super) fn count(&mut self, event: Event, range: &Range<i64>) {
+        self.events[event as usize] += (range.end - range.start) as u64;
+    }
+
+    /// The only change of a record's state. `range` is unfinished, and begins within the window or at its end.
+    pub(super) fn set(&mut self, range: Range<i64>, slot: Slot) {
+        let progress = match slot {
+            Slot::Available { .. } | Slot::Acquired { .. } => None,
+            Slot::Waiting { deliveries, .. } => Some(Progress::Available(deliveries)),
+            Slot::Archiving { deliveries, cause, .. } => Some(Progress::Archiving(deliveries, cause)),
+            Slot::Finished => Some(Progress::Finished),
+        };
+        if let Some(progress) = progress {
+            self.changes().update(range.clone(), |_, _| progress);
+        }
+        assert!((self.slots.start()..=self.slots.end()).contains(&range.start), "the window has no holes");
+        self.unfinished += (range.end - self.slots.end()).max(0);
+        self.unfinished -= if slot == Slot::Finished { range.end - range.start } else { 0 };
+        self.slots.update(range, |_, before| {
+            assert!(before != Slot::Finished, "a finished record stays finished");
+            slot
+        });
+        self.slots.skip(Slot::Finished);
+    }
+
+    pub(super) fn select(&self, range: Range<i64>, wanted: impl Fn(Slot) -> bool) -> Vec<(Range<i64>, Slot)> {
+        self.slots.within(range).filter(|(_, slot)| wanted(*slot)).collect()
+    }
+
+    /// Ends a delivery that has failed.
+    pub(super) fn release(&mut self, range: Range<i64>, deliveries: i16, cause: Event, now: MonotonicMs) {
+        self.count(cause, &range);
+        if deliveries >= self.config.delivery_limit {
+            return self.give_up(range, deliveries, Cause::Exhausted);
+        }
+        let until = now + self.config.retry_delay_ms(deliveries, now.0);
+        self.set(range, Slot::Waiting { deliveries, write: self.next_write, until });
+    }
+
+    pub(super) fn give_up(&mut self, range: Range<i64>, deliveries: i16, cause: Cause) {
+        let event = match cause {
+            Cause::Rejected => Event::Rejected,
+            Cause::Exhausted => Event::Exhausted,
+            Cause::Expired => Event::Expired,
+        };
+        self.count(event, &range);
+        let archiving = Slot::Archiving { deliveries, cause, write: self.next_write };
+        self.set(range, if self.config.dead_letter_topic.is_some() { archiving } else { Slot::Finished });
+    }
+
+    /// Releases the records of a session that has ended. The delivery counts, or a record that crashes its consumer would loop forever.
+    pub fn release_all(&mut self, ended: HolderId, now: MonotonicMs) {
+        for (range, slot) in
+            self.select(0..i64::MAX, |slot| matches!(slot, Slot::Acquired { holder, .. } if holder == ended))
+        {
+            if let Slot::Acquired { deliveries, .. } = slot {
+                self.release(range, deliveries, Event::Released, now);
+            }
+        }
+    }
+
+    fn deadline_of(&self, slot: Slot) -> MonotonicMs {
+        match slot {
+            Slot::Acquired { until, .. } => until,
+            Slot::Waiting { write, until, .. } if write <= self.durable_write => until,
+            _ => MonotonicMs::NEVER,
+        }
+    }
+
+    /// Expires locks, backoffs and the delivery delay. Returns when to call it next.
+    pub fn tick(&mut self, now: MonotonicMs) -> MonotonicMs {
+        self.delayed_until.take_if(|(_, until)| *until <= now);
+        let (mut next, mut due) =
+            (self.delayed_until.map_or(MonotonicMs::NEVER, |(_, until)| until), Vec::new());
+        for (range, slot) in self.slots.iter() {
+            match self.deadline_of(slot) {
+                deadline if deadline <= now => due.push((range, slot)),
+                deadline => next = next.min(deadline),
+            }
+        }
+        for (range, slot) in due {
+            match slot {
+                Slot::Acquired { deliveries, .. } => self.release(range, deliveries, Event::TimedOut, now),
+                Slot::Waiting { deliveries, .. } => self.set(range, Slot::Available { deliveries }),
+                _ => {}
+            }
+        }
+        next
+    }
+
+    /// The records whose dead letters are due, with their delivery counts.
+    pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16, Cause)> {
+        self.slots.iter().filter_map(|(range, slot)| match slot {
+            Slot::Archiving { deliveries, cause, write } if write <= self.durable_write => {
+                Some((range, deliveries, cause))
+            }
+            _ => None,
+        })
+    }
+
+    /// The dead letters of a range of [`dead_letters`](Self::dead_letters) are durable.
+    pub fn archive(&mut self, range: Range<i64>) {
+        self.set(range, Slot::Finished);
+    }
+
+    fn changes(&mut self) -> &mut Ranges<Progress> {
+        self.changes.get_or_insert_with(|| Ranges::new(self.slots.start()))
+    }
+
+    /// Causes a write even without changes, which shows whether the state is still this leader's. Returns its number.
+    pub fn force_write(&mut self) -> u64 {
+        self.changes();
+        self.next_write
+    }
+
+    /// The write after which all changes so far are durable.
+    pub fn last_write(&self) -> u64 {
+        self.next_write - u64::from(self.changes.is_none())
+    }
+
+    /// All writes up to this one are durable.
+    pub fn durable_write(&self) -> u64 {
+        self.durable_write
+    }
+
+    /// Begins the next write, if there are changes. The previous one must have ended.
+    pub fn begin_write(&mut self) -> Option<Ranges<Progress>> {
+        let mut changes = self.changes.take()?;
+        changes.advance(self.slots.start());
+        self.next_write += 1;
+        Some(changes)
+    }
+
+    /// The write is durable.
+    pub fn write_succeeded(&mut self) {
+        self.durable_write = self.next_write - 1;
+    }
+
+    /// The write may be lost, so the next one repeats its changes.
+    pub fn write_failed(&mut self, changes: &Ranges<Progress>) {
+        self.changes().merge(changes);
+    }
+}

@@ -1,0 +1,615 @@
+//! The one partition of `__znodes`: its tree, its replay, its timers, and who is connected.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use coord_base::coordinator::{Coordinator, Now, do_due};
+use coord_base::names::ZNODES_TOPIC;
+use coord_base::timers::Timers;
+use protocol::ErrorCode as KafkaError;
+use protocol::zookeeper::{Acl, ErrorCode, Event, EventKind, Reply, ReplyHeader, Writer, permission, xid};
+use storage::clock::MonotonicMs;
+use storage::planted::PlantedBug;
+
+use super::access::{Identities, SharedLists};
+use super::kafka::{Asked, View, staged_bytes};
+use super::limits::Reserve;
+use super::node::{AclList, Lifetime, NodeState};
+use super::outbox::{Delivery, Outbox};
+use super::path;
+use super::quota::Quotas;
+use super::record::{SECRET_BYTES, ZnodeRecord};
+use super::restore::Restored;
+use super::settings::ZnodeSettings;
+use super::tree::Tree;
+use super::watches::{ConnectionId, Kinds, Watches};
+use super::words::{Packets, Server};
+
+/// What a decision about the tree wants done. Answers and events go through the [`Outbox`].
+pub type Output = coord_base::coordinator::Output<ZnodeRecord, Infallible, Infallible>;
+
+/// How often containers and nodes with a time to live are looked at, ms.
+pub(super) const SWEEP_MS: i64 = 60_000;
+/// The timeout of a session that has ended, while its nodes are too many to be removed in one transaction.
+pub(super) const ENDING: i32 = 0;
+/// When a timer comes so late, the process stood still, and has not heard its clients: ms.
+const STOOD_STILL_MS: i64 = 1_000;
+/// After what could not be appended, ms.
+const REFUSED_REST_MS: i64 = 500;
+
+/// What a deadline is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Timer {
+    /// A session was not heard of.
+    Session(i64),
+    /// Containers, and nodes with a time to live.
+    Sweep,
+}
+
+/// A session.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) timeout_ms: i32,
+    pub(super) connection: Option<ConnectionId>,
+    /// Nodes that end with it.
+    pub(super) ephemeral: BTreeSet<Rc<str>>,
+    /// What it has said of topics that it is about to create.
+    pub(super) staged: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// A connection, from its first byte on.
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) address: SocketAddr,
+    pub(super) server: Server,
+    pub(super) who: Identities,
+    /// What the identities that it has added take in memory.
+    pub(super) identity_bytes: usize,
+    pub(super) restored: Restored,
+    /// Its session, from the connect request on.
+    pub(super) session: Option<i64>,
+    /// The latest transaction that its session has heard of, or will before the next answer.
+    pub(super) seen_zxid: i64,
+    /// What it has asked the cluster for: xid, kind and path. What it has sent since waits.
+    pub(super) asked: Option<(i32, i32, String)>,
+    pub(super) later: VecDeque<Vec<u8>>,
+    pub(super) received: u64,
+    pub(super) sent: u64,
+    pub(super) since_ms: i64,
+}
+
+/// What there is to count of a tree.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Nodes.
+    pub nodes: usize,
+    /// What they take in memory, about. Bytes.
+    pub bytes: usize,
+    /// Sessions.
+    pub sessions: usize,
+    /// Nodes that end with their session.
+    pub ephemeral: usize,
+    /// Watches.
+    pub watches: usize,
+    /// Requests that came since the tree was read.
+    pub requests: u64,
+}
+
+/// What is said to a client when the records of the decision are there.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) connection: ConnectionId,
+    /// What it depends on.
+    zxid: i64,
+    frame: Vec<u8>,
+    is_last: bool,
+}
+
+/// The tree of znodes, with its sessions and whoever is connected.
+///
+/// What must survive changes in [`Coordinator::replay`] only; see [`coord_base::coordinator`].
+#[derive(Debug)]
+pub struct ZnodeCoordinator {
+    pub(super) settings: Rc<ZnodeSettings>,
+    pub(super) tree: Tree,
+    pub(super) lists: SharedLists,
+    /// What the paths of ephemeral, container and TTL nodes take in their indexes.
+    pub(super) indexed_bytes: usize,
+    /// The sum over all sessions.
+    pub(super) staged_bytes: usize,
+    /// The sum over all clients.
+    pub(super) identity_bytes: usize,
+    pub(super) reserve: Reserve,
+    pub(super) quotas: Quotas,
+    /// What passwords are made with; none before the first session.
+    pub(super) secret: Option<[u8; SECRET_BYTES]>,
+    /// What they are made with then.
+    pub(super) spare_secret: [u8; SECRET_BYTES],
+    pub(super) sessions: BTreeMap<i64, Session>,
+    pub(super) clients: BTreeMap<ConnectionId, Client>,
+    pub(super) received: u64,
+    /// For four-letter words.
+    pub(super) packets: BTreeMap<Server, Packets>,
+    pub(super) watches: Watches,
+    pub(super) outbox: Outbox,
+    pub(super) pending: Vec<Pending>,
+    /// A session that has a connection as soon as its record is there.
+    pub(super) opened: Option<(i64, ConnectionId)>,
+    /// Connections that wait to hear that they have their session, each with the zxid that this depends on. Until then clients send nothing.
+    pub(super) welcomed: BTreeMap<ConnectionId, i64>,
+    pub(super) timers: Timers<Timer>,
+    /// Nodes that go by themselves.
+    pub(super) passing: BTreeSet<Rc<str>>,
+    /// The broker's own topics.
+    pub(super) view: View,
+    /// What clients have asked of the cluster, for the shell.
+    pub(super) asked: Vec<(ConnectionId, Asked)>,
+    /// The offset that the next record gets.
+    next_offset: i64,
+    /// Whether others have to agree before anything is committed.
+    pub(super) is_replicated: bool,
+    /// The zxid of the transaction that is replayed.
+    replaying: i64,
+    /// The zxid of the last change of an ACL: what is allowed depends on it.
+    pub(super) acl_changed: i64,
+    pub(super) now: Now,
+    is_loaded: bool,
+}
+
+impl ZnodeCoordinator {
+    /// An empty tree. `secret` are random bytes: passwords of sessions are made with them if there is no tree yet.
+    pub fn new(settings: Rc<ZnodeSettings>, secret: [u8; SECRET_BYTES]) -> Self {
+        let open: AclList = Rc::new(vec![Acl::OPEN]);
+        let readable: AclList = Rc::new(vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);
+        let mut lists = SharedLists::default();
+        let mut given = |acl: &AclList, data: Option<&[u8]>| NodeState {
+            data: data.map(Rc::from),
+            acl: lists.share(acl),
+            created: 0,
+            modified: 0,
+            created_ms: 0,
+            modified_ms: 0,
+            version: 0,
+            acl_version: 0,
+            lifetime: Lifetime::Persistent,
+        };
+        let mut tree = Tree::new(&given(&open, Some(b"")));
+        for path in [path::ZOOKEEPER, path::QUOTA] {
+            tree.put(path, &given(&open, Some(b"")));
+        }
+        tree.put(path::CONFIG, &given(&readable, Some(b"")));
+        let mut view = View::new(settings.shows_kafka, &settings.kafka_chroot);
+        view.set_protected(settings.protects_kafka);
+        ZnodeCoordinator {
+            quotas: Quotas::new(settings.enforces_quotas),
+            view,
+            settings,
+            tree,
+            lists,
+            indexed_bytes: 0,
+            staged_bytes: 0,
+            identity_bytes: 0,
+            reserve: Reserve::default(),
+            secret: None,
+            spare_secret: secret,
+            sessions: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            received: 0,
+            packets: BTreeMap::new(),
+            watches: Watches::default(),
+            outbox: Outbox::default(),
+            pending: Vec::new(),
+            opened: None,
+            welcomed: BTreeMap::new(),
+            timers: Timers::default(),
+            passing: BTreeSet::new(),
+            asked: Vec::new(),
+            next_offset: 0,
+            is_replicated: false,
+            replaying: 0,
+            acl_changed: 0,
+            now: Now::default(),
+            is_loaded: false,
+        }
+    }
+
+    /// To be called before each decision: where its records go, and whether other brokers have to have them before they count.
+    pub fn prepare(&mut self, next_offset: i64, is_replicated: bool) {
+        self.next_offset = next_offset;
+        self.is_replicated = is_replicated;
+    }
+
+    /// To be called before each decision: whether the cluster enforces Kafka's ACLs at present.
+    pub fn set_acls_enforced(&mut self, are_enforced: bool) {
+        self.view.set_protected(are_enforced || self.settings.protects_kafka);
+    }
+
+    /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used twice.
+    pub(super) fn begin(&mut self) -> i64 {
+        self.replaying = self.next_offset + 1;
+        self.replaying
+    }
+
+    /// The greatest zxid that anybody can have heard of.
+    pub(super) fn last_zxid(&self) -> i64 {
+        self.next_offset
+    }
+
+    /// The records below this offset cannot be lost any more.
+    pub fn committed(&mut self, high_watermark: i64, now: Now) {
+        self.advance_clock(now);
+        self.outbox.commit(high_watermark, now.monotonic);
+        let told: Vec<_> = self.welcomed.extract_if(.., |_, zxid| *zxid <= high_watermark).collect();
+        for (connection, _) in told {
+            if let Some(id) = self.clients.get(&connection).and_then(|client| client.session) {
+                self.renew(id);
+            }
+        }
+    }
+
+    /// To be called after each decision, when its records are replayed: its answers count.
+    pub fn settle(&mut self) {
+        if let Some((id, connection)) = self.opened.take()
+            && let Some(session) = self.sessions.get_mut(&id)
+        {
+            session.connection = Some(connection);
+        }
+        for pending in std::mem::take(&mut self.pending) {
+            if let Some(client) = self.clients.get_mut(&pending.connection) {
+                client.sent += 1;
+                self.packets.entry(client.server).or_default().sent += 1;
+                client.seen_zxid = client.seen_zxid.max(pending.zxid);
+            }
+            let is_early = self.settings.planted.has(PlantedBug::ZnodeAnsweredBeforeCommit);
+            let zxid = if is_early { 0 } else { pending.zxid };
+            self.outbox.answer(pending.connection, zxid, pending.frame, self.now.monotonic);
+            if pending.is_last {
+                self.close(pending.connection);
+            } else {
+                self.close_if_backlogged(pending.connection);
+            }
+        }
+    }
+
+    /// What may leave.
+    pub fn deliveries(&mut self) -> BTreeMap<ConnectionId, Delivery> {
+        self.outbox.take()
+    }
+
+    /// Whether somebody waits for records to be committed.
+    pub fn awaits_commit(&self) -> bool {
+        self.outbox.is_waiting()
+    }
+
+    /// Whether the tree has only its built-in nodes, without data.
+    pub fn is_empty(&self) -> bool {
+        self.tree.count() == ["/", path::ZOOKEEPER, path::QUOTA, path::CONFIG].len()
+            && self.tree.data_bytes() == 0
+    }
+
+    /// What clients have asked of the cluster: [`ZnodeCoordinator::answered`] takes the answers.
+    pub fn take_asked(&mut self) -> Vec<(ConnectionId, Asked)> {
+        std::mem::take(&mut self.asked)
+    }
+
+    /// Answers a request when the decision's records are there. `zxid` is what the answer depends on.
+    pub(super) fn answer(
+        &mut self,
+        connection: ConnectionId,
+        xid: i32,
+        zxid: i64,
+        reply: Result<Reply<'_>, ErrorCode>,
+    ) {
+        let frame = answer_frame(xid, self.zxid_for(connection, zxid), &reply);
+        self.answer_with(connection, zxid, frame, false);
+    }
+
+    /// The zxid in the header of an answer that depends on `zxid`. It never goes back for a session: its watches go on from there on the next connection.
+    pub(super) fn zxid_for(&self, connection: ConnectionId, zxid: i64) -> i64 {
+        let seen = self.clients.get(&connection).map_or(0, |client| client.seen_zxid);
+        zxid.max(seen).max(self.outbox.committed())
+    }
+
+    /// As [`ZnodeCoordinator::answer`], with a frame that is written already. The connection ends behind it if it is the last.
+    pub(super) fn answer_with(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, is_last: bool) {
+        self.pending.push(Pending { connection, zxid, frame, is_last });
+    }
+
+    /// Closes a connection after what it was told; the client comes back by itself. Requests that are still on their way from there are not carried out.
+    pub(super) fn close(&mut self, connection: ConnectionId) {
+        self.forget(connection);
+        self.outbox.end(connection, 0);
+    }
+
+    /// Tells those who watch a node of a change, and may read it.
+    fn tell(&mut self, path: &str, kind: EventKind, zxid: i64, acl: &[Acl<'_>]) {
+        let hearing = self.watches.fire(path, kind);
+        if hearing.is_empty() {
+            return;
+        }
+        let frame = event_frame(path, kind, zxid);
+        for connection in hearing {
+            if self.clients.get(&connection).is_some_and(|client| client.who.may(acl, permission::READ)) {
+                self.outbox.event(connection, zxid, frame.clone());
+                self.close_if_backlogged(connection);
+            }
+        }
+    }
+
+    /// The cluster's metadata are these now. Whoever watches what they show hears of changes.
+    pub fn metadata_changed(&mut self, image: &Rc<coord_metadata::MetadataImage>, controller: i32) -> Output {
+        if !self.view.is_news(image, controller) {
+            return Output::default();
+        }
+        let watched = self
+            .watches
+            .by_path()
+            .map(|(path, _)| path)
+            .filter(|path| self.view.is_shown(path) || self.view.is_shared(path));
+        let watched: Vec<String> = watched.map(str::to_owned).collect();
+        let (is_change, events) = self.view.update(image, controller, &watched);
+        if !is_change {
+            return Output::default();
+        }
+        let zxid = self.begin();
+        self.view.changed(zxid);
+        for (path, kind) in events {
+            self.tell(&path, kind, zxid, self.view.acl());
+        }
+        Output { records: vec![self.view.seen()], ..Output::default() }
+    }
+
+    /// Tells one client of something that it has missed.
+    pub(super) fn tell_one(&mut self, connection: ConnectionId, path: &str, kind: EventKind) {
+        let zxid = self.last_zxid();
+        self.outbox.event(connection, zxid, event_frame(path, kind, zxid));
+    }
+
+    /// Adds a watch.
+    pub(super) fn watch(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) {
+        if self.view.is_shown(path) || self.view.is_shared(path) || path == "/" {
+            self.view.follow();
+        }
+        self.watches.add(path, connection, kinds);
+    }
+
+    /// Figures of this moment.
+    pub fn figures(&self) -> Figures {
+        Figures {
+            nodes: self.tree.count(),
+            bytes: self.node_bytes(),
+            sessions: self.sessions.len(),
+            ephemeral: self.sessions.values().map(|session| session.ephemeral.len()).sum(),
+            watches: self.watches.count().0,
+            requests: self.received,
+        }
+    }
+
+    fn replay_node(&mut self, path: &Rc<str>, state: Option<&NodeState>) {
+        let zxid = self.replaying;
+        let state = state.map(|state| NodeState { acl: self.lists.share(&state.acl), ..state.clone() });
+        let former = match &state {
+            Some(state) => self.tree.put(path, state),
+            None => self.tree.remove(path),
+        };
+        if let Some(former) = &former {
+            self.lists.release(&former.acl);
+        }
+        let lifetimes = (former.as_ref().map(|node| node.lifetime), state.as_ref().map(|node| node.lifetime));
+        if lifetimes.0 != lifetimes.1 {
+            self.remove_from_index(path, lifetimes.0.unwrap_or_default());
+            self.add_to_index(path, lifetimes.1.unwrap_or_default());
+        }
+        if !self.is_loaded {
+            return;
+        }
+        let former_bytes = former.as_ref().map(|former| former.data_bytes);
+        self.quotas.changed(&self.tree, path, former_bytes, state.as_ref().map(NodeState::data_bytes));
+        match (former, state) {
+            (None, None) => {}
+            (Some(former), None) => self.tell(path, EventKind::Deleted, zxid, &former.acl),
+            (None, Some(state)) => self.tell(path, EventKind::Created, zxid, &state.acl),
+            (Some(former), Some(state)) => {
+                if state.modified != zxid || !Rc::ptr_eq(&former.acl, &state.acl) {
+                    self.acl_changed = zxid;
+                }
+                if state.modified == zxid {
+                    self.tell(path, EventKind::DataChanged, zxid, &state.acl);
+                }
+            }
+        }
+    }
+
+    fn add_to_index(&mut self, path: &Rc<str>, lifetime: Lifetime) {
+        self.indexed_bytes += index_bytes(path, lifetime);
+        match lifetime {
+            Lifetime::Session(id) => {
+                if let Some(session) = self.sessions.get_mut(&id) {
+                    session.ephemeral.insert(Rc::clone(path));
+                }
+            }
+            Lifetime::Container | Lifetime::TimeToLive(_) => {
+                self.passing.insert(Rc::clone(path));
+                if self.is_loaded && self.timers.deadline_ms(&Timer::Sweep).is_none() {
+                    self.timers.schedule(Timer::Sweep, self.now.monotonic + SWEEP_MS);
+                }
+            }
+            Lifetime::Persistent => {}
+        }
+    }
+
+    fn remove_from_index(&mut self, path: &str, lifetime: Lifetime) {
+        self.indexed_bytes -= index_bytes(path, lifetime);
+        match lifetime {
+            Lifetime::Session(id) => {
+                if let Some(session) = self.sessions.get_mut(&id) {
+                    session.ephemeral.remove(path);
+                }
+            }
+            Lifetime::Container | Lifetime::TimeToLive(_) => {
+                self.passing.remove(path);
+            }
+            Lifetime::Persistent => {}
+        }
+    }
+
+    /// Everything that a load leaves to be worked out from the whole tree.
+    fn index(&mut self) {
+        self.tree.forget_unknown();
+        let mut limits = Vec::new();
+        let mut ephemeral = Vec::new();
+        self.tree.walk("/", &mut |path, node| {
+            if path::is_within(path, path::QUOTA) && node.child_count() == 0 {
+                limits.push(path.to_owned());
+            }
+            if let Lifetime::Session(id) = node.state.lifetime {
+                ephemeral.push((id, Rc::from(path)));
+            }
+        });
+        limits.iter().for_each(|path| self.quotas.changed(&self.tree, path, None, Some(0)));
+        for (id, path) in ephemeral {
+            // A session that was ending when its leader was lost goes on to end.
+            let session = self.sessions.entry(id).or_insert_with(|| Session::new(ENDING));
+            session.ephemeral.insert(path);
+        }
+    }
+
+    /// All sessions have their whole timeout from now on: nobody has listened to them.
+    fn begin_sessions_anew(&mut self) {
+        if self.settings.planted.has(PlantedBug::SessionsNotRenewed) {
+            return;
+        }
+        for (id, session) in &self.sessions {
+            self.timers.schedule(Timer::Session(*id), self.now.monotonic + i64::from(session.timeout_ms));
+        }
+    }
+
+    pub(super) fn advance_clock(&mut self, now: Now) {
+        debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
+        self.now = now;
+    }
+}
+
+impl Session {
+    pub(super) fn new(timeout_ms: i32) -> Self {
+        Session { timeout_ms, connection: None, ephemeral: BTreeSet::new(), staged: BTreeMap::new() }
+    }
+}
+
+/// What a node takes in the index of its session, or in that of containers and TTL nodes. Bytes.
+pub(super) fn index_bytes(path: &str, lifetime: Lifetime) -> usize {
+    const ENTRY_BYTES: usize = 48;
+    if lifetime == Lifetime::Persistent { 0 } else { ENTRY_BYTES + path.len() }
+}
+
+/// An event with its header.
+fn event_frame(path: &str, kind: EventKind, zxid: i64) -> Vec<u8> {
+    let mut writer = Writer::frame();
+    ReplyHeader { xid: xid::EVENT, zxid, error: ErrorCode::OK }.write(&mut writer);
+    Event { kind, path: path.into() }.write(&mut writer);
+    writer.into_frame()
+}
+
+/// An answer with its header.
+pub(super) fn answer_frame(xid: i32, zxid: i64, reply: &Result<Reply<'_>, ErrorCode>) -> Vec<u8> {
+    let mut writer = Writer::frame();
+    let error = reply.as_ref().err().copied().unwrap_or(ErrorCode::OK);
+    ReplyHeader { xid, zxid, error }.write(&mut writer);
+    if let Ok(reply) = reply {
+        reply.write(&mut writer);
+    }
+    writer.into_frame()
+}
+
+impl Coordinator for ZnodeCoordinator {
+    const TOPIC: &'static str = ZNODES_TOPIC;
+    type Record<'a> = ZnodeRecord;
+    type Reply = Infallible;
+    type Message = Infallible;
+
+    fn replay(&mut self, record: &ZnodeRecord) {
+        match record {
+            ZnodeRecord::Tree { secret } => self.secret = Some(*secret),
+            ZnodeRecord::Node(path, state) => self.replay_node(path, state.as_ref()),
+            ZnodeRecord::Family(path, family) => {
+                self.tree.set_family(path, *family);
+                if self.is_loaded
+                    && family.is_some_and(|family| family.changed == self.replaying)
+                    && let Some(acl) = self.tree.get(path).map(|node| node.state.acl)
+                {
+                    self.tell(path, EventKind::ChildrenChanged, self.replaying, &acl);
+                }
+            }
+            ZnodeRecord::Session(id, Some(timeout_ms)) => {
+                self.sessions.entry(*id).or_insert_with(|| Session::new(0)).timeout_ms = *timeout_ms;
+                self.timers.schedule(Timer::Session(*id), self.now.monotonic + i64::from(*timeout_ms));
+            }
+            ZnodeRecord::Session(id, None) => {
+                self.staged_bytes -= self.sessions.remove(id).map_or(0, |ended| staged_bytes(&ended.staged));
+                self.timers.cancel(&Timer::Session(*id));
+            }
+            ZnodeRecord::Seen(_) => {}
+        }
+        if self.is_loaded {
+            self.next_offset += 1;
+        }
+    }
+
+    fn loaded(&mut self, now: Now) -> Output {
+        self.advance_clock(now);
+        self.index();
+        self.is_loaded = true;
+        // What was read last may not be safe yet, and anything may depend on it.
+        self.acl_changed = self.last_zxid();
+        self.begin_sessions_anew();
+        if !self.passing.is_empty() {
+            self.timers.schedule(Timer::Sweep, now.monotonic + SWEEP_MS);
+        }
+        if self.sessions.is_empty() {
+            return Output::default();
+        }
+        // The cluster may have changed in between, and clients that come back ask for what has changed since.
+        let zxid = self.begin();
+        self.view.changed(zxid);
+        Output { records: vec![self.view.seen()], ..Output::default() }
+    }
+
+    fn next_deadline_ms(&self) -> Option<MonotonicMs> {
+        self.timers.next_ms()
+    }
+
+    fn tick(&mut self, now: Now) -> Output {
+        if self.timers.next_ms().is_some_and(|due| now.monotonic - due > STOOD_STILL_MS) {
+            self.advance_clock(now);
+            self.begin_sessions_anew();
+        }
+        self.advance_clock(now);
+        do_due(
+            self,
+            |this| this.timers.pop_due(now.monotonic),
+            |this, timer| match timer {
+                Timer::Session(id) => this.expire(id),
+                Timer::Sweep => this.sweep(),
+            },
+        )
+    }
+
+    fn append_refused(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
+        self.advance_clock(now);
+        self.opened = None;
+        // Clients take that for the loss of a connection, and try again.
+        for pending in std::mem::take(&mut self.pending) {
+            self.close(pending.connection);
+        }
+        for record in &output.records {
+            if let ZnodeRecord::Session(id, None | Some(ENDING)) = record
+                && self.sessions.contains_key(id)
+            {
+                self.timers.schedule(Timer::Session(*id), now.monotonic + REFUSED_REST_MS);
+            }
+        }
+        Output::default()
+    }
+}

@@ -1,0 +1,237 @@
+//! The broker's own metadata as the znodes that Kafka's tools and clients with `--zookeeper` expect. Nothing of it is stored: it is made when it is read.
+//!
+//! - [`View`]: which paths are shown, and when they have changed;
+//! - `read`: from a path to its data and children;
+//! - `write`: from a write to what the cluster is asked for;
+//! - `quotas`: those of users, client ids and addresses;
+//! - [`json`]: the texts that nodes have.
+
+pub mod json;
+mod quotas;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::rc::Rc;
+
+use coord_metadata::MetadataImage;
+use protocol::zookeeper::{Acl, EventKind, OpCode, Reply};
+
+use super::access::Identities;
+use super::path;
+use super::read::Found;
+use super::record::ZnodeRecord;
+
+pub(super) use write::staged_bytes;
+pub use write::{Asked, Written};
+
+/// What stands in the root.
+const ROOTS: [&str; 7] =
+    ["admin", "brokers", "cluster", "config", "controller", "controller_epoch", "feature"];
+
+/// SASL_PLAINTEXT and SASL_SSL, as endpoints number them.
+const SASL_PROTOCOLS: [i16; 2] = [2, 3];
+
+/// The roots that applications share with Kafka, each with the children that are Kafka's.
+const SHARED: [(&str, &[&str]); 5] = [
+    ("admin", &["delete_topics", "preferred_replica_election", "reassign_partitions"]),
+    ("brokers", &["ids", "seqid", "topics"]),
+    ("cluster", &["id"]),
+    ("config", &["brokers", "changes", "clients", "ips", "topics", "users"]),
+    ("feature", &[]),
+];
+
+/// Whether a path is at or below one of Kafka's roots. Release 0.2.0 reserves all of these.
+pub fn is_below_root(path: &str) -> bool {
+    let first = path.strip_prefix('/').and_then(|names| names.split('/').next());
+    first.is_some_and(|first| ROOTS.contains(&first))
+}
+
+/// Whether a path, without the chroot, is reserved for the cluster's metadata.
+pub fn is_shown(path: &str) -> bool {
+    let mut names = path.split('/').skip(1);
+    let (first, second) = (names.next(), names.next());
+    let shared = SHARED.iter().find(|(root, _)| first == Some(root));
+    is_below_root(path)
+        && shared.is_none_or(|(_, reserved)| second.is_some_and(|name| reserved.contains(&name)))
+}
+
+/// The broker's own topics, configs and brokers.
+#[derive(Debug)]
+pub struct View {
+    is_on: bool,
+    /// Empty for the root.
+    chroot: String,
+    /// This node requires a login or enforces ACLs.
+    is_protected: bool,
+    /// Some broker has a SASL listener.
+    has_logins: bool,
+    image: Rc<MetadataImage>,
+    controller: i32,
+    /// All of it counts as changed by this transaction.
+    zxid: i64,
+    /// Somebody has watched it: from then on changes get a zxid.
+    is_followed: bool,
+    /// How many changes of configs were announced.
+    announced: i32,
+}
+
+impl View {
+    /// A view of nothing yet.
+    pub fn new(is_on: bool, chroot: &str) -> Self {
+        View {
+            is_on,
+            chroot: chroot.to_owned(),
+            is_protected: false,
+            has_logins: false,
+            image: Rc::default(),
+            controller: -1,
+            zxid: 0,
+            is_followed: false,
+            announced: 0,
+        }
+    }
+
+    /// Whether a path is shown here, and not a node of the tree.
+    pub fn is_shown(&self, path: &str) -> bool {
+        self.is_on && path.strip_prefix(&self.chroot).is_some_and(is_shown)
+    }
+
+    /// Whether a path is a parent of shown nodes that applications may use too. It always exists, and is stored once somebody writes to it or below it.
+    pub fn is_shared(&self, path: &str) -> bool {
+        let root = path.strip_prefix(&self.chroot).and_then(|rest| rest.strip_prefix('/'));
+        self.is_on
+            && path.len() > 1
+            && (path::is_within(&self.chroot, path) || SHARED.iter().any(|(name, _)| root == Some(name)))
+    }
+
+    /// The names in a path after the chroot.
+    fn names<'p>(&self, path: &'p str) -> Vec<&'p str> {
+        path.strip_prefix(&self.chroot)
+            .unwrap_or_default()
+            .split('/')
+            .filter(|name| !name.is_empty())
+            .collect()
+    }
+
+    /// Whether Kafka's clients have to log in at this node, or ACLs apply to them.
+    pub fn set_protected(&mut self, is_protected: bool) {
+        self.is_protected = is_protected;
+    }
+
+    /// Who may read and change it. ZooKeeper's clients are no Kafka principals, so on a protected cluster that is the super user alone.
+    pub fn acl(&self) -> &'static [Acl<'static>] {
+        static OPEN: [Acl<'static>; 1] = [Acl::OPEN];
+        if self.is_protected || self.has_logins { &[] } else { &OPEN }
+    }
+
+    /// Whether a client may read and change it.
+    pub fn admits(&self, who: &Identities) -> bool {
+        who.are_super() || !self.acl().is_empty()
+    }
+
+    /// The children that a client sees at `/` or in a shared node because of it.
+    pub fn added_children(&self, path: &str, who: &Identities) -> Vec<String> {
+        let has_some = path == "/" && self.is_on || self.is_shared(path);
+        if has_some && self.admits(who) { self.children(path) } else { Vec::new() }
+    }
+
+    /// The transaction that has changed it last.
+    pub fn zxid(&self) -> i64 {
+        self.zxid
+    }
+
+    /// It has changed with this transaction.
+    pub fn changed(&mut self, zxid: i64) {
+        self.zxid = zxid;
+    }
+
+    /// Somebody watches it.
+    pub fn follow(&mut self) {
+        self.is_followed = true;
+    }
+
+    /// The record that gives a change of it a zxid.
+    pub fn seen(&self) -> ZnodeRecord {
+        ZnodeRecord::Seen(self.image.next_offset())
+    }
+
+    /// Whether these metadata are others than those that it shows.
+    pub fn is_news(&self, image: &Rc<MetadataImage>, controller: i32) -> bool {
+        self.is_on && (controller != self.controller || image.next_offset() != self.image.next_offset())
+    }
+
+    /// Takes the metadata of now. Whether that is a change that needs a zxid, and what those hear who watch these paths.
+    pub fn update(
+        &mut self,
+        image: &Rc<MetadataImage>,
+        controller: i32,
+        watched: &[String],
+    ) -> (bool, Vec<(String, EventKind)>) {
+        let look = |view: &View, path: &String| {
+            (view.find(path).map(|found| found.data.map(std::borrow::Cow::into_owned)), view.children(path))
+        };
+        let former: Vec<_> = watched.iter().map(|path| look(self, path)).collect();
+        self.image = Rc::clone(image);
+        self.controller = controller;
+        let mut endpoints = image.brokers().flat_map(|broker| &broker.endpoints);
+        self.has_logins = endpoints.any(|endpoint| SASL_PROTOCOLS.contains(&endpoint.security_protocol));
+        let mut events = Vec::new();
+        for (path, (former_data, former_children)) in watched.iter().zip(former) {
+            let (data, children) = look(self, path);
+            let mut tell = |kind| events.push((path.clone(), kind));
+            match (former_data, data) {
+                (None, None) => {}
+                (None, Some(_)) => tell(EventKind::Created),
+                (Some(_), None) => tell(EventKind::Deleted),
+                (Some(former), Some(data)) => {
+                    if former != data {
+                        tell(EventKind::DataChanged);
+                    }
+                    if former_children != children {
+                        tell(EventKind::ChildrenChanged);
+                    }
+                }
+            }
+        }
+        (self.is_followed, events)
+    }
+
+    /// The answer to a write that the cluster has carried out.
+    pub fn reply(&self, kind: i32, path: &str) -> Reply<'static> {
+        let stat = || self.find(path).map(|found| found.stat).unwrap_or_default();
+        match kind {
+            OpCode::CREATE => Reply::Path(path.to_owned().into()),
+            OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
+                Reply::Created(path.to_owned().into(), stat())
+            }
+            OpCode::SET_DATA => Reply::Stat(stat()),
+            _ => Reply::Nothing,
+        }
+    }
+
+    /// A node, if there is one.
+    pub fn find<'a>(&self, path: &str) -> Option<Found<'a>> {
+        let node = self.node(path)?;
+        let children = i32::try_from(node.children.len()).unwrap_or(i32::MAX);
+        let stat = protocol::zookeeper::Stat {
+            czxid: self.zxid,
+            mzxid: self.zxid,
+            pzxid: self.zxid,
+            ephemeral_owner: i64::from(node.is_ephemeral),
+            data_length: node.data.as_ref().map_or(0, |data| i32::try_from(data.len()).unwrap_or(i32::MAX)),
+            num_children: children,
+            cversion: children,
+            ..Default::default()
+        };
+        Some(Found { data: node.data.map(|data| data.into_bytes().into()), stat })
+    }
+
+    /// The names of a node's children, in order.
+    pub fn children(&self, path: &str) -> Vec<String> {
+        let mut children = self.node(path).map(|node| node.children).unwrap_or_default();
+        children.sort();
+        children
+    }
+}

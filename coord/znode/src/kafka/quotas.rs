@@ -1,0 +1,91 @@
+//! Quotas of users, client ids and addresses, as Kafka's tools keep them below `/config/users`, `/config/clients` and `/config/ips`. Names stand there as in a URL.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coord_base::security::quotas::{EntityName, QuotaEntity, QuotaKey};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use super::View;
+use super::read::{DEFAULT, Shown};
+use super::{json, write::Asked};
+
+/// What Kafka's `Sanitizer` leaves as it is.
+const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+
+fn name_of(text: &str) -> EntityName {
+    match text {
+        DEFAULT => EntityName::Default,
+        text => EntityName::Named(percent_decode_str(text).decode_utf8_lossy().into_owned()),
+    }
+}
+
+fn text_of(name: &EntityName) -> String {
+    match name {
+        EntityName::Default => DEFAULT.to_owned(),
+        EntityName::Named(name) => utf8_percent_encode(name, PLAIN).to_string(),
+    }
+}
+
+/// Whose quotas stand below `/config` at these names.
+pub(super) fn entity(names: &[&str]) -> Option<QuotaEntity> {
+    let of = |name: &str| Some(name_of(name));
+    Some(match names {
+        ["users", user] => QuotaEntity { user: of(user), ..QuotaEntity::default() },
+        ["users", user, "clients", id] => QuotaEntity { user: of(user), client_id: of(id), ip: None },
+        ["clients", id] => QuotaEntity { client_id: of(id), ..QuotaEntity::default() },
+        ["ips", ip] => QuotaEntity { ip: of(ip), ..QuotaEntity::default() },
+        _ => return None,
+    })
+}
+
+impl View {
+    fn quotas_of(&self, entity: &QuotaEntity) -> BTreeMap<String, String> {
+        let quotas = &self.image.security().quotas;
+        let found = QuotaKey::ALL.into_iter().filter_map(|key| Some((key, quotas.get(entity, key)?)));
+        found.map(|(key, value)| (key.name().to_owned(), value.to_string())).collect()
+    }
+
+    /// What stands below `/config` at these names.
+    pub(super) fn quota_node(&self, names: &[&str]) -> Option<Shown> {
+        let entities = || self.image.security().quotas.iter().map(|(entity, _)| entity);
+        let folder =
+            |names: BTreeSet<String>| Shown { children: names.into_iter().collect(), ..Shown::default() };
+        let texts =
+            |of: fn(&QuotaEntity) -> Option<&EntityName>| entities().filter_map(of).map(text_of).collect();
+        Some(match names {
+            ["users"] => folder(texts(|entity| entity.user.as_ref())),
+            ["clients"] => {
+                folder(texts(|entity| entity.client_id.as_ref().filter(|_| entity.user.is_none())))
+            }
+            ["ips"] => folder(texts(|entity| entity.ip.as_ref())),
+            ["users", user, "clients"] => {
+                let user = Some(name_of(user));
+                let of_user = entities().filter(|entity| entity.user == user);
+                folder(of_user.filter_map(|entity| entity.client_id.as_ref()).map(text_of).collect())
+            }
+            names => {
+                let entity = entity(names)?;
+                let configs = self.quotas_of(&entity);
+                let has_clients = names.len() == 2
+                    && names[0] == "users"
+                    && entities().any(|other| other.user == entity.user && other.client_id.is_some());
+                if configs.is_empty() && !has_clients {
+                    return None;
+                }
+                let children = if has_clients { vec!["clients".to_owned()] } else { Vec::new() };
+                Shown { data: Some(json::configs(&configs)), children, ..Shown::default() }
+            }
+        })
+    }
+
+    /// What makes the quotas those that a tool has written: what is not there any more is removed. None: they are none.
+    pub(super) fn quotas_written(&self, entity: QuotaEntity, data: &[u8]) -> Option<Asked> {
+        let written = json::read_configs(data)?;
+        let mut quotas: BTreeMap<String, Option<f64>> =
+            self.quotas_of(&entity).into_keys().map(|name| (name, None)).collect();
+        for (name, value) in written {
+            quotas.insert(name, Some(value.trim().parse().ok()?));
+        }
+        Some(Asked::AlterQuotas { entity, quotas })
+    }
+}

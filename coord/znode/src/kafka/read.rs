@@ -1,0 +1,109 @@
+//! From a path to what stands there.
+
+use coord_base::config::ConfigResourceType;
+use coord_base::names::ZNODES_TOPIC;
+use coord_base::types::BrokerId;
+use protocol::uuid_text;
+use serde_json::json as value;
+
+use super::{ROOTS, View, json};
+
+/// What a node is made of.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Shown {
+    pub(super) data: Option<String>,
+    pub(super) children: Vec<String>,
+    pub(super) is_ephemeral: bool,
+}
+
+fn leaf(data: String) -> Shown {
+    Shown { data: Some(data), ..Shown::default() }
+}
+
+fn folder(children: impl IntoIterator<Item = impl ToString>) -> Shown {
+    Shown { children: children.into_iter().map(|name| name.to_string()).collect(), ..Shown::default() }
+}
+
+/// The node that stands for all that are not named.
+pub(super) const DEFAULT: &str = "<default>";
+
+impl View {
+    pub(super) fn node(&self, path: &str) -> Option<Shown> {
+        let image = &self.image;
+        if let Some(below) =
+            self.chroot.strip_prefix(path.trim_end_matches('/')).and_then(|rest| rest.strip_prefix('/'))
+        {
+            return Some(folder(below.split('/').next()));
+        }
+        Some(match self.names(path).as_slice() {
+            [] => folder(ROOTS),
+            ["brokers" | "config", "topics", ZNODES_TOPIC, ..] => return None,
+            ["brokers"] => folder(["ids", "seqid", "topics"]),
+            ["brokers", "seqid"] => Shown::default(),
+            ["brokers", "ids"] => {
+                folder(image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id.0))
+            }
+            ["brokers", "ids", id] => {
+                let broker = image.broker(BrokerId(id.parse().ok()?)).filter(|broker| !broker.fenced)?;
+                Shown { is_ephemeral: true, ..leaf(json::broker(broker)) }
+            }
+            ["brokers", "topics"] | ["config", "topics"] => {
+                // Where all of this is kept is nothing that anybody has made.
+                let topics = image.topics().filter(|topic| &*topic.name != ZNODES_TOPIC);
+                folder(topics.map(|topic| &topic.name))
+            }
+            ["brokers", "topics", topic] => {
+                let topic = image.topic(topic)?;
+                let children =
+                    if topic.partitions.is_empty() { Vec::new() } else { vec!["partitions".to_owned()] };
+                Shown { children, ..leaf(json::topic(topic)) }
+            }
+            ["brokers", "topics", topic, "partitions"] => folder(0..image.topic(topic)?.partitions.len()),
+            ["brokers", "topics", topic, "partitions", index] => {
+                image.topic(topic)?.partitions.get(index.parse::<usize>().ok()?)?;
+                folder(["state"])
+            }
+            ["brokers", "topics", topic, "partitions", index, "state"] => {
+                leaf(json::partition(image.topic(topic)?.partitions.get(index.parse::<usize>().ok()?)?))
+            }
+            ["config"] => folder(["brokers", "changes", "clients", "ips", "topics", "users"]),
+            ["config", "changes"] => Shown::default(),
+            ["config", of @ ("clients" | "ips" | "users"), rest @ ..] => {
+                return self.quota_node(&[&[*of], rest].concat());
+            }
+            ["config", "topics", topic] => leaf(json::configs(&image.topic(topic)?.configs)),
+            ["config", "brokers"] => {
+                let configured = image.configured_resources();
+                let brokers = configured.filter(|(kind, ..)| *kind == ConfigResourceType::Broker);
+                folder(brokers.map(|(_, name, _)| if name.is_empty() { DEFAULT } else { name }))
+            }
+            ["config", "brokers", name] => {
+                let name = if *name == DEFAULT { "" } else { name };
+                let configs = image.resource_configs(ConfigResourceType::Broker, name);
+                if configs.is_empty() {
+                    return None;
+                }
+                leaf(json::configs(configs))
+            }
+            ["admin"] => {
+                let moving = json::reassignments(image).map(|_| "reassign_partitions");
+                folder(["delete_topics"].into_iter().chain(moving))
+            }
+            // Topics are deleted at once.
+            ["admin", "delete_topics"] => Shown::default(),
+            ["admin", "reassign_partitions"] => leaf(json::reassignments(image)?),
+            ["cluster"] => folder(["id"]),
+            ["cluster", "id"] => {
+                leaf(value!({ "version": "1", "id": uuid_text(image.cluster_id()) }).to_string())
+            }
+            ["controller"] if self.controller >= 0 => {
+                let text =
+                    value!({ "version": 1, "brokerid": self.controller, "timestamp": "0" }).to_string();
+                Shown { is_ephemeral: true, ..leaf(text) }
+            }
+            ["controller_epoch"] => leaf("1".to_owned()),
+            ["feature"] => leaf(value!({ "version": 1, "status": 0, "features": {} }).to_string()),
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,157 @@
+//! What Kafka's tools find and write.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coord_base::config::ConfigResourceType;
+use coord_base::security::quotas::QuotaEntity;
+use coord_base::types::BrokerId;
+use coord_metadata::{Endpoint, MetadataRecord, PartitionImage};
+use protocol::zookeeper::{ErrorCode, Op, OpCode, Reply};
+use uuid::Uuid;
+
+use super::*;
+
+const TOPIC: Uuid = Uuid::from_u128(7);
+
+fn view() -> View {
+    let mut image = MetadataImage::new();
+    let endpoint = |listener: &str, port, security_protocol| Endpoint {
+        listener: listener.into(),
+        host: "::1".into(),
+        port,
+        security_protocol,
+    };
+    let broker = MetadataRecord::RegisterBroker(coord_metadata::BrokerRegistration {
+        id: BrokerId(4),
+        incarnation_id: Uuid::from_u128(1),
+        broker_epoch: 0,
+        fenced: false,
+        rack: Some("r".into()),
+        endpoints: vec![endpoint("TLS", 9, 1), endpoint("PLAINTEXT", 8, 0)],
+        shards: 1,
+        log_dirs: Default::default(),
+    });
+    let records = [
+        broker,
+        MetadataRecord::Topic {
+            topic_id: TOPIC,
+            name: "t".into(),
+            configs: vec![("retention.ms".into(), "5".into())],
+            partitions: vec![
+                PartitionImage::new(BrokerId(4), [BrokerId(4), BrokerId(5)].into(), [BrokerId(4)].into())
+                    .into(),
+            ],
+        },
+    ];
+    image.replay_all(&records).expect("they fit");
+    let mut view = View::new(true, "");
+    view.update(&Rc::new(image), 4, &[]);
+    view
+}
+
+fn text(view: &View, path: &str) -> String {
+    let data = view.find(path).expect("there").data.expect("data");
+    String::from_utf8(data.into_owned()).expect("text")
+}
+
+fn create<'a>(path: &'a str, data: &'a str, flags: i32) -> Op<'a> {
+    Op::Create { kind: OpCode::CREATE, path, data: Some(data.as_bytes()), acl: vec![], flags, ttl_ms: None }
+}
+
+#[test]
+fn brokers_and_topics_look_as_kafka_keeps_them() {
+    let view = view();
+    assert_eq!(view.children("/brokers/ids"), ["4"]);
+    let broker = text(&view, "/brokers/ids/4");
+    // Who knows one address only takes the one without encryption.
+    for part in [r#""host":"::1""#, r#""port":8"#, r#""rack":"r""#, "TLS://[::1]:9", "PLAINTEXT://[::1]:8"] {
+        assert!(broker.contains(part), "{part}: {broker}");
+    }
+    assert!(text(&view, "/brokers/topics/t").contains(r#""partitions":{"0":[4,5]}"#));
+    assert!(text(&view, "/brokers/topics/t/partitions/0/state").contains(r#""isr":[4],"leader":4"#));
+    assert_eq!(text(&view, "/config/topics/t"), r#"{"config":{"retention.ms":"5"},"version":1}"#);
+    for absent in [
+        "/brokers/topics/x",
+        "/brokers/topics/t/partitions/1",
+        "/admin/reassign_partitions",
+        "/config/brokers/4",
+    ] {
+        assert_eq!(view.find(absent), None, "{absent}");
+    }
+}
+
+#[test]
+fn a_topics_configs_are_written_before_it_and_come_along() {
+    let (mut view, mut staged) = (view(), BTreeMap::new());
+    let configs = r#"{"version":1,"config":{"cleanup.policy":"compact","x":7}}"#;
+    let set = Op::SetData { path: "/config/topics/new", data: Some(configs.as_bytes()), version: -1 };
+    assert_eq!(view.write(&set, &mut staged), Err(ErrorCode::NO_NODE));
+    let kept = view.write(&create("/config/topics/new", configs, 0), &mut staged);
+    assert_eq!(kept, Ok(Written::Done(Reply::Path("/config/topics/new".into()))));
+    let replicas = r#"{"partitions":{"1":[5],"0":[4]},"version":1}"#;
+    let asked = view.write(&create("/brokers/topics/new", replicas, 0), &mut staged);
+    let configs =
+        [("cleanup.policy", "compact"), ("x", "7")].map(|(name, value)| (name.into(), value.into()));
+    let expected = Asked::CreateTopic {
+        topic: "new".into(),
+        assignment: vec![vec![BrokerId(4)], vec![BrokerId(5)]],
+        configs: configs.into(),
+    };
+    assert_eq!(asked, Ok(Written::Asks(expected)));
+    assert!(staged.is_empty());
+    let gap = view.write(&create("/brokers/topics/new", r#"{"partitions":{"1":[5]}}"#, 0), &mut staged);
+    assert_eq!(gap, Err(ErrorCode::BAD_ARGUMENTS));
+}
+
+#[test]
+fn what_tools_write_becomes_requests_and_everything_else_is_refused() {
+    let (mut view, mut staged) = (view(), BTreeMap::new());
+    let mut ask = |path: &str, data: &str| view.write(&create(path, data, 0), &mut staged);
+    let partitions = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[5,4]}]}"#;
+    let moved = Asked::Reassign { partitions: vec![("t".into(), 0, vec![BrokerId(5), BrokerId(4)])] };
+    assert_eq!(ask("/admin/reassign_partitions", partitions), Ok(Written::Asks(moved)));
+    let elected = Asked::Elect { partitions: vec![("t".into(), 0)] };
+    assert_eq!(ask("/admin/preferred_replica_election", partitions), Ok(Written::Asks(elected)));
+    assert_eq!(
+        ask("/admin/delete_topics/t", ""),
+        Ok(Written::Asks(Asked::DeleteTopic { topic: "t".into() }))
+    );
+    let quota = Asked::AlterQuotas {
+        entity: QuotaEntity::from_parts([("user", Some("a b")), ("client-id", None)]).expect("an entity"),
+        quotas: [("producer_byte_rate".into(), Some(1024.0))].into(),
+    };
+    let written = r#"{"version":1,"config":{"producer_byte_rate":"1024"}}"#;
+    assert_eq!(ask("/config/users/a%20b/clients/<default>", written), Ok(Written::Asks(quota)));
+    let broker = Asked::AlterConfigs {
+        kind: ConfigResourceType::Broker,
+        name: String::new(),
+        configs: [("a".into(), "b".into())].into(),
+    };
+    assert_eq!(ask("/config/brokers/<default>", r#"{"config":{"a":"b"}}"#), Ok(Written::Asks(broker)));
+    assert_eq!(ask("/admin/delete_topics/x", ""), Err(ErrorCode::NO_NODE));
+    assert_eq!(ask("/admin/reassign_partitions", "nonsense"), Err(ErrorCode::BAD_ARGUMENTS));
+    assert_eq!(ask("/brokers/ids/4", "{}"), Err(ErrorCode::NODE_EXISTS));
+    assert_eq!(ask("/brokers/ids/9", "{}"), Err(ErrorCode::NO_AUTH));
+    let announced =
+        |n| Ok(Written::Done(Reply::Path(format!("/config/changes/config_change_000000000{n}").into())));
+    for n in 0..2 {
+        let change = create("/config/changes/config_change_", "{}", 2);
+        assert_eq!(view.write(&change, &mut staged), announced(n));
+    }
+}
+
+#[test]
+fn who_watches_hears_of_changes_and_of_nothing_else() {
+    let mut view = view();
+    view.follow();
+    let mut image = MetadataImage::clone(&view.image);
+    image.replay(&MetadataRecord::RemoveTopic { topic_id: TOPIC }).expect("it is there");
+    let watched =
+        ["/brokers/topics", "/brokers/topics/t", "/brokers/ids", "/config/topics/x"].map(str::to_owned);
+    let (is_change, events) = view.update(&Rc::new(image), 4, &watched);
+    assert!(is_change);
+    let expected =
+        [(EventKind::ChildrenChanged, "/brokers/topics"), (EventKind::Deleted, "/brokers/topics/t")];
+    assert_eq!(events, expected.map(|(kind, path)| (path.to_owned(), kind)));
+}

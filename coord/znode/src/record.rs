@@ -1,0 +1,247 @@
+//! The records of `__znodes`. Its compaction keeps the latest of each key, so what is left is the tree: there are no snapshots beside it.
+//!
+//! | key | value |
+//! |---|---|
+//! | u8 0 | format u8, secret 32 bytes |
+//! | u8 1, path | the node: data, ACL, zxids, times, versions, lifetime |
+//! | u8 2, path | its children: zxid of their last change i64, creations i32 |
+//! | u8 3, session i64 | timeout i32, ms; 0 while its last nodes are removed |
+//! | u8 4 | the metadata log's offset that the view of Kafka shows, i64 |
+//!
+//! The primitive types are those of [`coord_base::codec`]. A record without value removes what its key names. A kind or a format that is not known is an error:
+//! a newer version has written it.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord_base::codec::{Reader, RecordError, Writer};
+use coord_base::coordinator::CoordinatorRecord;
+use protocol::EncodeError;
+use protocol::zookeeper::Acl;
+
+use super::node::{Family, Lifetime, NodeState};
+
+/// The version of all values.
+pub const FORMAT: u8 = 1;
+/// Bytes of the secret that sessions' passwords are made with.
+pub const SECRET_BYTES: usize = 32;
+
+/// A record of `__znodes`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ZnodeRecord {
+    /// There is a tree.
+    Tree {
+        /// What the passwords of sessions are made with.
+        secret: [u8; SECRET_BYTES],
+    },
+    /// A node, or none any more.
+    Node(Rc<str>, Option<NodeState>),
+    /// The changes of a node's children.
+    Family(Rc<str>, Option<Family>),
+    /// A session and its timeout in ms, or none any more.
+    Session(i64, Option<i32>),
+    /// What the view of Kafka shows.
+    Seen(i64),
+}
+
+/// Why a record cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ZnodeRecordError {
+    /// It is not what it should be.
+    #[error(transparent)]
+    Damaged(#[from] RecordError),
+    /// A later version has written it.
+    #[error("znode record has unknown {what} {found}")]
+    Unknown {
+        /// What is not known.
+        what: &'static str,
+        /// Its number.
+        found: u8,
+    },
+}
+
+const TREE: u8 = 0;
+const NODE: u8 = 1;
+const FAMILY: u8 = 2;
+const SESSION: u8 = 3;
+const SEEN: u8 = 4;
+
+impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
+    type Error = ZnodeRecordError;
+
+    fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, ZnodeRecordError> {
+        let mut key = Reader::new(key);
+        let kind = key.u8("kind")?;
+        let mut value = value.map(Reader::new);
+        Ok(match kind {
+            TREE => {
+                let value = value.as_mut().ok_or(RecordError::Invalid("secret"))?;
+                match value.u8("format")? {
+                    FORMAT => {}
+                    found => return Err(ZnodeRecordError::Unknown { what: "format", found }),
+                }
+                let secret = value.take(SECRET_BYTES, "secret")?.try_into().expect("as many as were taken");
+                ZnodeRecord::Tree { secret }
+            }
+            NODE => ZnodeRecord::Node(key.string("path")?.into(), value.as_mut().map(read_node).transpose()?),
+            FAMILY => {
+                let family = value.as_mut().map(|value| -> Result<_, RecordError> {
+                    Ok(Family { changed: value.i64("changed")?, creations: value.i32("creations")? })
+                });
+                ZnodeRecord::Family(key.string("path")?.into(), family.transpose()?)
+            }
+            SESSION => {
+                let timeout = value.as_mut().map(|value| value.i32("timeout")).transpose()?;
+                ZnodeRecord::Session(key.i64("session")?, timeout)
+            }
+            SEEN => {
+                ZnodeRecord::Seen(value.as_mut().map(|value| value.i64("offset")).transpose()?.unwrap_or(-1))
+            }
+            found => return Err(ZnodeRecordError::Unknown { what: "kind", found }),
+        })
+    }
+
+    fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        let (mut key, mut value) = (Writer::default(), Writer::default());
+        let has_value = match self {
+            ZnodeRecord::Tree { secret } => {
+                key.u8(TREE);
+                value.u8(FORMAT);
+                value.bytes.extend_from_slice(secret);
+                true
+            }
+            ZnodeRecord::Node(path, node) => {
+                key.u8(NODE);
+                key.string(path);
+                node.as_ref().map(|node| write_node(&mut value, node)).is_some()
+            }
+            ZnodeRecord::Family(path, family) => {
+                key.u8(FAMILY);
+                key.string(path);
+                if let Some(family) = family {
+                    value.i64(family.changed);
+                    value.i32(family.creations);
+                }
+                family.is_some()
+            }
+            ZnodeRecord::Session(id, timeout_ms) => {
+                key.u8(SESSION);
+                key.i64(*id);
+                timeout_ms.map(|timeout_ms| value.i32(timeout_ms)).is_some()
+            }
+            ZnodeRecord::Seen(offset) => {
+                key.u8(SEEN);
+                value.i64(*offset);
+                true
+            }
+        };
+        Ok((key.bytes.into(), has_value.then(|| value.bytes.into())))
+    }
+
+    fn is_tombstone(&self) -> bool {
+        matches!(
+            self,
+            ZnodeRecord::Node(_, None) | ZnodeRecord::Family(_, None) | ZnodeRecord::Session(_, None)
+        )
+    }
+}
+
+fn write_node(value: &mut Writer, node: &NodeState) {
+    value.bool(node.data.is_some());
+    if let Some(data) = &node.data {
+        value.byte_string(data);
+    }
+    value.len(node.acl.len());
+    for entry in node.acl.iter() {
+        value.i32(entry.permissions);
+        value.string(&entry.scheme);
+        value.string(&entry.id);
+    }
+    value.i64(node.created);
+    value.i64(node.modified);
+    value.i64(node.created_ms);
+    value.i64(node.modified_ms);
+    value.i32(node.version);
+    value.i32(node.acl_version);
+    let (kind, of) = match node.lifetime {
+        Lifetime::Persistent => (0, 0),
+        Lifetime::Session(id) => (1, id),
+        Lifetime::Container => (2, 0),
+        Lifetime::TimeToLive(ms) => (3, ms),
+    };
+    value.u8(kind);
+    value.i64(of);
+}
+
+fn read_node(value: &mut Reader<'_>) -> Result<NodeState, RecordError> {
+    let data = if value.bool("data")? { Some(value.byte_string("data")?.into()) } else { None };
+    let entries = value.len(12, "ACL")?;
+    let acl = (0..entries).map(|_| -> Result<_, RecordError> {
+        Ok(Acl {
+            permissions: value.i32("permissions")?,
+            scheme: value.string("scheme")?.to_owned().into(),
+            id: value.string("id")?.to_owned().into(),
+        })
+    });
+    let acl = Rc::new(acl.collect::<Result<Vec<_>, _>>()?);
+    Ok(NodeState {
+        data,
+        acl,
+        created: value.i64("created")?,
+        modified: value.i64("modified")?,
+        created_ms: value.i64("created_ms")?,
+        modified_ms: value.i64("modified_ms")?,
+        version: value.i32("version")?,
+        acl_version: value.i32("acl_version")?,
+        lifetime: match (value.u8("lifetime")?, value.i64("lifetime")?) {
+            (0, _) => Lifetime::Persistent,
+            (1, id) => Lifetime::Session(id),
+            (2, _) => Lifetime::Container,
+            (3, ms) => Lifetime::TimeToLive(ms),
+            _ => return Err(RecordError::Invalid("lifetime")),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_read_as_they_were_written() {
+        let node = |data: Option<&[u8]>, lifetime| NodeState {
+            data: data.map(Rc::from),
+            acl: Rc::new(vec![Acl::OPEN]),
+            created: 1,
+            modified: 2,
+            created_ms: 3,
+            modified_ms: 4,
+            version: -5,
+            acl_version: 6,
+            lifetime,
+        };
+        let records = [
+            ZnodeRecord::Tree { secret: [7; SECRET_BYTES] },
+            ZnodeRecord::Node("/a".into(), Some(node(None, Lifetime::Persistent))),
+            ZnodeRecord::Node("/a/ö".into(), Some(node(Some(b""), Lifetime::Session(i64::MIN)))),
+            ZnodeRecord::Node("/a".into(), Some(node(Some(b"\0x"), Lifetime::Container))),
+            ZnodeRecord::Node("/a".into(), Some(node(None, Lifetime::TimeToLive(9)))),
+            ZnodeRecord::Node("/a".into(), None),
+            ZnodeRecord::Family("/".into(), Some(Family { changed: 8, creations: i32::MIN })),
+            ZnodeRecord::Family("/a".into(), None),
+            ZnodeRecord::Session(5, Some(4000)),
+            ZnodeRecord::Session(5, None),
+            ZnodeRecord::Seen(77),
+        ];
+        for record in records {
+            let (key, value) = record.encode().unwrap();
+            assert_eq!(ZnodeRecord::decode(&key, value.as_deref()).unwrap(), record);
+            assert_eq!(record.is_tombstone(), value.is_none());
+            for cut in 0..value.as_deref().unwrap_or_default().len() {
+                assert!(ZnodeRecord::decode(&key, Some(&value.as_ref().unwrap()[..cut])).is_err());
+            }
+        }
+        let newer = ZnodeRecord::decode(&[9], None).unwrap_err();
+        assert_eq!(newer.to_string(), "znode record has unknown kind 9");
+    }
+}

@@ -1,0 +1,492 @@
+//! Requests of clients whose session has begun: who decides on which, and what is answered.
+
+use std::borrow::Cow;
+
+use coord_base::coordinator::Now;
+use protocol::zookeeper::{
+    ErrorCode, EventKind, NodeCopy, Op, OpResult, Reader, Reply, Request, RequestHeader, Stat, WatchMode,
+    WatcherKind,
+};
+use storage::planted::PlantedBug;
+
+use super::access::{Identities, Identity};
+use super::coordinator::{Output, Timer, ZnodeCoordinator, answer_frame};
+use super::draft::Draft;
+use super::kafka::{self, staged_bytes};
+use super::limits::STAGED_BYTES_MAX;
+use super::record::ZnodeRecord;
+use super::settings::ZnodeSettings;
+use super::watches::{self, ConnectionId};
+use super::write::{self, Context};
+use super::{path, read, restore};
+
+/// A few bytes can ask for a large node, thousands of times. No more than about so much is put together for one connection at a time. Bytes.
+const ANSWERS_BYTES_MAX: usize = 32 << 20;
+
+/// The event that a watch has missed, from its node's stat and the last zxid that the client has seen.
+type Missed = fn(Option<Stat>, i64) -> Option<EventKind>;
+
+impl ZnodeCoordinator {
+    /// Takes a frame of a connection, without its length.
+    pub fn frame(&mut self, connection: ConnectionId, frame: &[u8], now: Now) -> Output {
+        self.advance_clock(now);
+        let Some(client) = self.clients.get_mut(&connection) else { return Output::default() };
+        client.received += 1;
+        self.received += 1;
+        self.packets.entry(client.server).or_default().received += 1;
+        let Some(session) = client.session else { return self.connect(connection, frame) };
+        let Some(timeout_ms) = self.sessions.get(&session).map(|session| session.timeout_ms) else {
+            // It ends, and the client does not know yet.
+            return Output::default();
+        };
+        self.timers.schedule(Timer::Session(session), now.monotonic + i64::from(timeout_ms));
+        if client.asked.is_some() {
+            client.later.push_back(frame.to_vec());
+            return Output::default();
+        }
+        if self.outbox.bytes_for(connection) > ANSWERS_BYTES_MAX {
+            // It gets those answers, and asks for the rest over its next connection.
+            self.close(connection);
+            return Output::default();
+        }
+        let mut reader = Reader::new(frame);
+        let request =
+            RequestHeader::read(&mut reader).map(|header| (header, Request::read(header.kind, &mut reader)));
+        match request {
+            Ok((header, Ok(request))) => self.request(connection, session, header, &request),
+            // A client that is newer. If it were sent away, it would come back and ask the same again, for ever.
+            Ok((header, Err(protocol::zookeeper::JuteError::Kind(_)))) => {
+                self.answer_with(
+                    connection,
+                    0,
+                    answer_frame(header.xid, -1, &Err(ErrorCode::UNIMPLEMENTED)),
+                    false,
+                );
+                Output::default()
+            }
+            Ok((_, Err(_))) | Err(_) => {
+                self.close(connection);
+                Output::default()
+            }
+        }
+    }
+
+    fn request(
+        &mut self,
+        connection: ConnectionId,
+        session: i64,
+        header: RequestHeader,
+        request: &Request<'_>,
+    ) -> Output {
+        let xid = header.xid;
+        let (watch_bytes, limit) = (self.watches.bytes(), self.settings.memory_bytes);
+        match request {
+            Request::Exists { watch: true, .. }
+            | Request::GetData { watch: true, .. }
+            | Request::GetChildren { watch: true, .. }
+            | Request::AddWatch { .. }
+                if watch_bytes > limit =>
+            {
+                self.answer(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
+                Output::default()
+            }
+            // Watches that were granted have more room. Clients do not look at this answer: after an error they would wait for events in vain.
+            Request::SetWatches { .. } if watch_bytes / 2 > limit => {
+                self.close(connection);
+                Output::default()
+            }
+            Request::Ping if xid == protocol::zookeeper::xid::KEEP_ALIVE => Output::default(),
+            Request::Op(op) => self.change(connection, session, header, op),
+            Request::Multi(ops) => self.transaction(connection, session, xid, ops),
+            Request::SetAcl { path, acl, version } => {
+                self.write(connection, session, xid, |draft, context| {
+                    write::set_acl(draft, context, path, acl, *version).map(Reply::Stat)
+                })
+            }
+            Request::RestoreNode(copy) => self.restore(connection, session, xid, copy),
+            Request::Sync { path } => {
+                let (zxid, output) = self.confirm();
+                self.answer(connection, xid, zxid, Ok(Reply::Path((*path).into())));
+                output
+            }
+            Request::Close => self.end(connection, session, xid),
+            Request::Auth { scheme, credentials } => {
+                self.authenticate(connection, xid, scheme, credentials);
+                Output::default()
+            }
+            Request::SetWatches { relative_zxid, paths } => {
+                self.set_watches(connection, *relative_zxid, paths);
+                // That there is no event says what the tree is like, as a read does.
+                self.answer(connection, xid, self.last_zxid(), Ok(Reply::Nothing));
+                Output::default()
+            }
+            Request::AddWatch { path, mode } => {
+                let added = match WatchMode::from_number(*mode) {
+                    Some(mode) if path::is_valid(path) => {
+                        let kinds = match mode {
+                            WatchMode::Persistent => watches::PERSISTENT,
+                            WatchMode::PersistentRecursive => watches::RECURSIVE,
+                        };
+                        self.watch(path, connection, kinds);
+                        Ok(Reply::Error(ErrorCode::OK))
+                    }
+                    _ => Err(ErrorCode::BAD_ARGUMENTS),
+                };
+                self.answer(connection, xid, 0, added);
+                Output::default()
+            }
+            Request::Watches { path, kind, removes } => {
+                let found =
+                    WatcherKind::from_number(*kind).ok_or(ErrorCode::BAD_ARGUMENTS).and_then(|kind| {
+                        let kinds = watches::kinds_of(kind);
+                        let found = match removes {
+                            true => self.watches.remove(path, connection, kinds),
+                            false => self.watches.has(path, connection, kinds),
+                        };
+                        if found { Ok(Reply::Nothing) } else { Err(ErrorCode::NO_WATCHER) }
+                    });
+                self.answer(connection, xid, 0, found);
+                Output::default()
+            }
+            Request::Reconfig => {
+                self.answer(connection, xid, 0, Err(ErrorCode::RECONFIG_DISABLED));
+                Output::default()
+            }
+            Request::Ping
+            | Request::Exists { .. }
+            | Request::GetData { .. }
+            | Request::GetChildren { .. }
+            | Request::GetAcl { .. }
+            | Request::MultiRead(_)
+            | Request::GetEphemerals { .. }
+            | Request::CountDescendants { .. }
+            | Request::DescribeNode { .. }
+            | Request::WhoAmI => {
+                self.read(connection, session, xid, request);
+                Output::default()
+            }
+        }
+    }
+
+    /// A single operation that writes.
+    fn change(
+        &mut self,
+        connection: ConnectionId,
+        session: i64,
+        header: RequestHeader,
+        op: &Op<'_>,
+    ) -> Output {
+        if self.view.is_shown(op.path()) {
+            return self.ask_cluster(connection, session, header, op);
+        }
+        self.write(connection, session, header.xid, |draft, context| {
+            write::apply(draft, context, op).map(|result| match result {
+                OpResult::Create(path) => Reply::Path(path),
+                OpResult::Create2(path, stat) => Reply::Created(path, stat),
+                OpResult::SetData(stat) => Reply::Stat(stat),
+                _ => Reply::Nothing,
+            })
+        })
+    }
+
+    fn restore(&mut self, connection: ConnectionId, session: i64, xid: i32, copy: &NodeCopy<'_>) -> Output {
+        let is_reserved = self.view.is_shown(copy.path);
+        let output = self.write(connection, session, xid, |draft, context| match is_reserved {
+            true => Err(ErrorCode::BAD_ARGUMENTS),
+            false => restore::restore(draft, context, copy).map(|()| Reply::Nothing),
+        });
+        if let Some(ZnodeRecord::Node(_, Some(state))) = output.records.first()
+            && let Some(client) = self.clients.get_mut(&connection)
+        {
+            client.restored.note(copy, state.modified);
+        }
+        output
+    }
+
+    /// Something that the broker's own topics are changed by.
+    fn ask_cluster(
+        &mut self,
+        connection: ConnectionId,
+        session: i64,
+        header: RequestHeader,
+        op: &Op<'_>,
+    ) -> Output {
+        if !self.view.admits(&self.clients[&connection].who) {
+            self.answer(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
+            return Output::default();
+        }
+        let staged = &mut self.sessions.get_mut(&session).expect("it was looked up").staged;
+        let of_others = self.staged_bytes - staged_bytes(staged);
+        let mut written = self.view.write(op, staged);
+        if of_others + staged_bytes(staged) > STAGED_BYTES_MAX
+            && let Some((_, topic)) = path::split(op.path())
+        {
+            staged.remove(topic);
+            written = Err(ErrorCode::QUOTA_EXCEEDED);
+        }
+        self.staged_bytes = of_others + staged_bytes(staged);
+        match written {
+            Ok(kafka::Written::Done(reply)) => {
+                self.answer(connection, header.xid, self.view.zxid(), Ok(reply));
+            }
+            Ok(kafka::Written::Asks(asked)) => {
+                let client = self.clients.get_mut(&connection).expect("it was looked up");
+                client.asked = Some((header.xid, header.kind, op.path().to_owned()));
+                self.asked.push((connection, asked));
+            }
+            Err(code) => self.answer(connection, header.xid, self.view.zxid(), Err(code)),
+        }
+        Output::default()
+    }
+
+    /// What the cluster has said to a client's request; the client's next requests go on, of which the shell has to take the frames.
+    pub fn answered(&mut self, connection: ConnectionId, outcome: Result<(), ErrorCode>) -> Vec<Vec<u8>> {
+        let Some(client) = self.clients.get_mut(&connection) else { return Vec::new() };
+        let Some((xid, kind, path)) = client.asked.take() else { return Vec::new() };
+        let later = std::mem::take(&mut client.later);
+        let reply = outcome.map(|()| self.view.reply(kind, &path));
+        self.answer(connection, xid, self.view.zxid(), reply);
+        later.into()
+    }
+
+    fn write<'a>(
+        &mut self,
+        connection: ConnectionId,
+        session: i64,
+        xid: i32,
+        write: impl FnOnce(&mut Draft<'_>, Context<'_>) -> Result<Reply<'a>, ErrorCode>,
+    ) -> Output {
+        let zxid = self.begin();
+        let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
+        let client = &self.clients[&connection];
+        let context = Context {
+            who: &client.who,
+            restored: &client.restored,
+            session,
+            view: &self.view,
+            quotas: &self.quotas,
+            is_full: self.node_bytes() > self.settings.memory_bytes,
+            planted: self.settings.planted,
+        };
+        let reply = write(&mut draft, context);
+        let records = if reply.is_ok() { draft.records } else { Vec::new() };
+        if !self.reserve.admit(&records) {
+            self.answer(connection, xid, self.last_zxid(), Err(ErrorCode::QUOTA_EXCEEDED));
+            return Output::default();
+        }
+        let (depends_on, output) = match records.is_empty() {
+            // A leader that was replaced may refuse what the next one would allow.
+            true => self.confirm(),
+            false => (zxid, Output { records, ..Output::default() }),
+        };
+        self.answer(connection, xid, depends_on, reply);
+        if self.settings.planted.has(PlantedBug::AnswerBeforeEvent) {
+            self.settle();
+        }
+        output
+    }
+
+    fn transaction(&mut self, connection: ConnectionId, session: i64, xid: i32, ops: &[Op<'_>]) -> Output {
+        let shows = |path: &str| self.view.is_shown(path);
+        let shown: Vec<bool> = ops.iter().map(|op| shows(op.path())).collect();
+        let is_admitted = self.view.admits(&self.clients[&connection].who);
+        self.write(connection, session, xid, |draft, context| {
+            let mut results = Vec::with_capacity(ops.len());
+            for (op, is_shown) in ops.iter().zip(shown) {
+                let applied = match (is_shown, op) {
+                    (true, _) if !is_admitted => Err(ErrorCode::NO_AUTH),
+                    // Conditions of Kafka's own tools, that nobody else is the controller.
+                    (true, Op::Check { .. }) => Ok(OpResult::Check),
+                    (true, _) => Err(ErrorCode::BAD_ARGUMENTS),
+                    (false, op) => write::apply(draft, context, op),
+                };
+                match applied {
+                    Ok(result) => results.push(result),
+                    Err(code) => {
+                        // None of it has happened.
+                        if !context.planted.has(PlantedBug::HalfMulti) {
+                            draft.records.clear();
+                        }
+                        let at = results.len();
+                        let error = |index: usize| match index.cmp(&at) {
+                            std::cmp::Ordering::Less => ErrorCode::OK,
+                            std::cmp::Ordering::Equal => code,
+                            std::cmp::Ordering::Greater => ErrorCode::RUNTIME_INCONSISTENCY,
+                        };
+                        results = (0..ops.len()).map(|index| OpResult::Error(error(index))).collect();
+                        break;
+                    }
+                }
+            }
+            Ok(Reply::Multi(results))
+        })
+    }
+
+    /// SASL or TLS has proved who the client is.
+    pub fn authenticated(&mut self, connection: ConnectionId, identity: Identity) {
+        if self
+            .add_identity(connection, |who, settings| who.add_proved(identity, &settings.super_users))
+            .is_err()
+        {
+            self.close(connection);
+        }
+    }
+
+    fn add_identity(
+        &mut self,
+        connection: ConnectionId,
+        add: impl FnOnce(&mut Identities, &ZnodeSettings) -> Result<(), ErrorCode>,
+    ) -> Result<(), ErrorCode> {
+        let Some(client) = self.clients.get_mut(&connection) else { return Ok(()) };
+        let before = client.who.bytes();
+        let added = add(&mut client.who, &self.settings);
+        let more_bytes = client.who.bytes() - before;
+        client.identity_bytes += more_bytes;
+        self.identity_bytes += more_bytes;
+        let own_bytes = client.identity_bytes;
+        let has_room = more_bytes == 0 || self.has_room_for_identities(own_bytes);
+        added.and(if has_room { Ok(()) } else { Err(ErrorCode::AUTH_FAILED) })
+    }
+
+    fn authenticate(&mut self, connection: ConnectionId, xid: i32, scheme: &str, credentials: &[u8]) {
+        match self.add_identity(connection, |who, settings| {
+            who.add(scheme, credentials, settings.super_digest.as_deref())
+        }) {
+            Ok(()) => self.answer(connection, xid, 0, Ok(Reply::Nothing)),
+            Err(code) => {
+                let frame = answer_frame(xid, 0, &Err(code));
+                self.answer_with(connection, 0, frame, true);
+            }
+        }
+    }
+
+    /// Watches of the former connection: what has happened since is told at once.
+    fn set_watches(&mut self, connection: ConnectionId, since: i64, paths: &[Vec<&str>; 5]) {
+        use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
+        let [data, exist, children, persistent, recursive] = paths;
+        let since = if self.settings.planted.has(PlantedBug::WatchesNotCompared) { i64::MAX } else { since };
+        // For each list, the kind of its watches and the event that one of them has missed.
+        let lists: [(_, _, Missed); 5] = [
+            (data, watches::DATA, |stat, since| {
+                stat.map_or(Some(Deleted), |stat| (stat.mzxid > since).then_some(DataChanged))
+            }),
+            (exist, watches::DATA, |stat, _| stat.map(|_| Created)),
+            (children, watches::CHILDREN, |stat, since| {
+                stat.map_or(Some(Deleted), |stat| (stat.pzxid > since).then_some(ChildrenChanged))
+            }),
+            (persistent, watches::PERSISTENT, |_, _| None),
+            (recursive, watches::RECURSIVE, |_, _| None),
+        ];
+        for (paths, kinds, missed) in lists {
+            for path in paths.iter().filter(|path| path::is_valid(path)) {
+                // Whether the watch is set would show whether a topic exists.
+                if self.view.is_shown(path) && !self.view.admits(&self.clients[&connection].who) {
+                    continue;
+                }
+                let is_refused = self.source(connection).readable(path) == Err(ErrorCode::NO_AUTH);
+                match missed(read::stat(&self.tree, &self.view, path), since) {
+                    None => self.watch(path, connection, kinds),
+                    Some(_) if is_refused => {}
+                    Some(event) => self.tell_one(connection, path, event),
+                }
+            }
+        }
+    }
+
+    fn source(&self, connection: ConnectionId) -> read::Source<'_> {
+        let who = &self.clients[&connection].who;
+        read::Source { tree: &self.tree, view: &self.view, quotas: &self.quotas, who }
+    }
+
+    fn read(&mut self, connection: ConnectionId, session: i64, xid: i32, request: &Request<'_>) {
+        let client = &self.clients[&connection];
+        let mut depends_on = 0;
+        let source = self.source(connection);
+        let (reply, watch) = match request {
+            Request::Ping => (Ok(Reply::Nothing), None),
+            Request::Exists { path, watch } => {
+                depends_on = source.changed(path);
+                let reply = source.readable(path).map(|found| Reply::Stat(found.stat));
+                // One that is not there yet is watched all the same.
+                let is_watchable = matches!(reply, Ok(_) | Err(ErrorCode::NO_NODE));
+                (reply, (*watch && is_watchable).then_some((*path, watches::DATA)))
+            }
+            Request::GetData { path, watch } => {
+                depends_on = source.changed(path);
+                let found = source.readable(path);
+                let watch = (*watch && found.is_ok()).then_some((*path, watches::DATA));
+                (found.map(|found| Reply::Data(found.data, found.stat)), watch)
+            }
+            Request::GetChildren { path, watch, with_stat } => {
+                depends_on = source.changed(path);
+                let found = source.readable(path).map(|found| (source.children(path), found.stat));
+                let watch = (*watch && found.is_ok()).then_some((*path, watches::CHILDREN));
+                let reply = found.map(|(names, stat)| match with_stat {
+                    true => Reply::Children(names, stat),
+                    false => Reply::Names(names),
+                });
+                (reply, watch)
+            }
+            Request::GetAcl { path } => {
+                depends_on = source.changed(path);
+                (source.acl(path).map(|(acl, stat)| Reply::Acl(acl, stat)), None)
+            }
+            Request::MultiRead(ops) => {
+                let mut bytes = 0;
+                let read = |op: &Op<'_>| {
+                    if bytes > ANSWERS_BYTES_MAX {
+                        return OpResult::Error(ErrorCode::QUOTA_EXCEEDED);
+                    }
+                    depends_on = depends_on.max(source.changed(op.path()));
+                    let found = source.readable(op.path());
+                    match (found, op) {
+                        (Err(code), _) => OpResult::Error(code),
+                        (Ok(_), Op::GetChildren { path }) => {
+                            // The answer owns nothing of the request.
+                            let names = source.children(path);
+                            bytes += names.iter().map(|name| size_of_val(name) + name.len()).sum::<usize>();
+                            OpResult::Children(names)
+                        }
+                        (Ok(found), _) => {
+                            bytes += found.data.as_ref().map_or(0, |data| data.len());
+                            OpResult::Data(found.data, found.stat)
+                        }
+                    }
+                };
+                (Ok(Reply::Multi(ops.iter().map(read).collect())), None)
+            }
+            Request::GetEphemerals { prefix } => {
+                depends_on = self.last_zxid();
+                let own = self.sessions[&session].ephemeral.iter().filter(|path| path.starts_with(*prefix));
+                (Ok(Reply::Names(own.map(|path| Cow::Borrowed(&**path)).collect())), None)
+            }
+            Request::CountDescendants { path } => {
+                depends_on = self.last_zxid();
+                (source.count_descendants(path).map(Reply::Count), None)
+            }
+            Request::DescribeNode { path } => {
+                depends_on = source.changed(path);
+                (source.describe(path).map(|(kind, creations)| Reply::Description(kind, creations)), None)
+            }
+            Request::WhoAmI => {
+                let name = |id: &'_ str| Cow::Owned(id.split(':').next().unwrap_or_default().to_owned());
+                let known = client.who.known().iter().map(|known| {
+                    let name =
+                        if known.scheme == "digest" { name(&known.id) } else { Cow::Borrowed(&*known.id) };
+                    (Cow::Borrowed(known.scheme), name)
+                });
+                (Ok(Reply::Identities(known.collect())), None)
+            }
+            _ => unreachable!("what changes something is decided elsewhere"),
+        };
+        if depends_on > 0 {
+            // What is allowed may have changed, too.
+            depends_on = depends_on.max(self.acl_changed);
+        }
+        let frame = answer_frame(xid, self.zxid_for(connection, depends_on), &reply);
+        self.answer_with(connection, depends_on, frame, false);
+        if let Some((path, kinds)) = watch {
+            self.watch(path, connection, kinds);
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! A server without disk and network: it appends, commits and replays as the broker does.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord_base::coordinator::{Coordinator, CoordinatorRecord, Now};
+use protocol::zookeeper::{
+    ConnectRequest, ConnectResponse, ErrorCode, Event, EventKind, Op, OpCode, Reader, Reply, ReplyHeader,
+    Request, Writer, xid,
+};
+use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+
+use super::super::{ConnectionId, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings};
+
+/// The server.
+pub(super) struct Server {
+    pub(super) core: ZnodeCoordinator,
+    settings: Rc<ZnodeSettings>,
+    /// Records with their offsets, as the log has them.
+    pub(super) log: BTreeMap<i64, (Bytes, Option<Bytes>)>,
+    end: i64,
+    now_ms: i64,
+    /// How far the wall clock has jumped.
+    pub(super) clock_ahead_ms: i64,
+    pub(super) is_replicated: bool,
+    /// Whether appended records are committed at once.
+    pub(super) commits: bool,
+    pub(super) refuses: bool,
+    inbox: HashMap<ConnectionId, VecDeque<Vec<u8>>>,
+    pub(super) closed: Vec<ConnectionId>,
+    next_connection: u64,
+}
+
+/// A client with a connection.
+#[derive(Debug, Clone)]
+pub(super) struct Client {
+    pub(super) connection: ConnectionId,
+    pub(super) session: i64,
+    pub(super) password: Vec<u8>,
+    pub(super) timeout_ms: i32,
+}
+
+/// What a client is told.
+pub(super) type Told = (ReplyHeader, Result<Vec<u8>, ErrorCode>);
+
+impl Server {
+    pub(super) fn new() -> Self {
+        Self::with(ZnodeSettings::default())
+    }
+
+    pub(super) fn with(settings: ZnodeSettings) -> Self {
+        let settings = Rc::new(settings);
+        let mut core = ZnodeCoordinator::new(Rc::clone(&settings), [7; 32]);
+        assert!(core.loaded(Now::default()).is_empty());
+        Server {
+            core,
+            settings,
+            log: BTreeMap::new(),
+            end: 0,
+            now_ms: 0,
+            clock_ahead_ms: 0,
+            is_replicated: false,
+            commits: true,
+            refuses: false,
+            inbox: HashMap::new(),
+            closed: Vec::new(),
+            next_connection: 0,
+        }
+    }
+
+    pub(super) fn now(&self) -> Now {
+        Now {
+            monotonic: MonotonicMs(self.now_ms),
+            wall: WallClockMs(1_000_000 + self.now_ms + self.clock_ahead_ms),
+            proven: ProvenWallClockMs(1_000_000 + self.now_ms),
+        }
+    }
+
+    /// Has the core decide on something, and does what it wants.
+    pub(super) fn decide(&mut self, decision: impl FnOnce(&mut ZnodeCoordinator, Now) -> Output) {
+        let now = self.now();
+        self.core.prepare(self.end, self.is_replicated);
+        let output = decision(&mut self.core, now);
+        if self.refuses && !output.records.is_empty() {
+            let _ = self.core.append_refused(output, protocol::ErrorCode::COORDINATOR_NOT_AVAILABLE, now);
+        } else {
+            for record in &output.records {
+                self.log.insert(self.end, record.encode().unwrap());
+                self.end += 1;
+                self.core.replay(record);
+            }
+        }
+        self.core.settle();
+        if self.commits {
+            self.commit();
+        }
+        self.deliver();
+        self.core.check();
+    }
+
+    pub(super) fn commit(&mut self) {
+        self.core.committed(self.end, self.now());
+        self.deliver();
+    }
+
+    fn deliver(&mut self) {
+        for (connection, delivery) in self.core.deliveries() {
+            let mut bytes = &delivery.bytes[..];
+            while !bytes.is_empty() {
+                let length = u32::from_be_bytes(bytes[..4].try_into().unwrap()) as usize;
+                self.inbox.entry(connection).or_default().push_back(bytes[4..4 + length].to_vec());
+                bytes = &bytes[4 + length..];
+            }
+            if delivery.is_end {
+                self.closed.push(connection);
+                self.core.disconnected(connection);
+            }
+        }
+    }
+
+    /// Lets time pass, and does what is due.
+    pub(super) fn pass(&mut self, ms: i64) {
+        let until = self.now_ms + ms;
+        while let Some(due) = self.core.next_deadline_ms().filter(|due| due.0 <= until) {
+            self.now_ms = due.0.max(self.now_ms);
+            self.decide(|core, now| core.tick(now));
+        }
+        self.now_ms = until;
+    }
+
+    /// Nothing happens for so long, as when the process stands still.
+    pub(super) fn stand_still(&mut self, ms: i64) {
+        self.now_ms += ms;
+    }
+
+    pub(super) fn connection(&mut self) -> ConnectionId {
+        self.next_connection += 1;
+        let connection = ConnectionId(self.next_connection);
+        self.core.connected(connection, "10.0.0.1:999".parse().unwrap(), self.now());
+        connection
+    }
+
+    pub(super) fn connect_with(&mut self, request: &ConnectRequest<'_>) -> (ConnectionId, Option<Client>) {
+        let connection = self.connection();
+        let mut writer = Writer::default();
+        request.write(&mut writer);
+        self.decide(|core, now| core.frame(connection, &writer.bytes, now));
+        let client = self.inbox.get_mut(&connection).and_then(VecDeque::pop_front).map(|frame| {
+            let response = ConnectResponse::read(&mut Reader::new(&frame)).unwrap();
+            Client {
+                connection,
+                session: response.session_id,
+                password: response.password.to_vec(),
+                timeout_ms: response.timeout_ms,
+            }
+        });
+        (connection, client)
+    }
+
+    pub(super) fn connect(&mut self) -> Client {
+        let request = ConnectRequest {
+            last_zxid_seen: 0,
+            timeout_ms: 10_000,
+            session_id: 0,
+            password: &[],
+            read_only: Some(false),
+        };
+        self.connect_with(&request).1.expect("an answer")
+    }
+
+    pub(super) fn reconnect(&mut self, client: &Client) -> Client {
+        let request = ConnectRequest {
+            last_zxid_seen: 0,
+            timeout_ms: 10_000,
+            session_id: client.session,
+            password: &client.password,
+            read_only: Some(false),
+        };
+        self.connect_with(&request).1.expect("an answer")
+    }
+
+    pub(super) fn send(&mut self, client: &Client, xid: i32, request: &Request<'_>) {
+        let mut writer = Writer::default();
+        request.write(xid, &mut writer);
+        self.decide(|core, now| core.frame(client.connection, &writer.bytes, now));
+    }
+
+    /// What a client is told next.
+    pub(super) fn hear(&mut self, client: &Client) -> Option<Told> {
+        let frame = self.inbox.get_mut(&client.connection)?.pop_front()?;
+        let mut reader = Reader::new(&frame);
+        let header = ReplyHeader::read(&mut reader).unwrap();
+        let body = frame[frame.len() - reader.remaining()..].to_vec();
+        Some((header, if header.error == ErrorCode::OK { Ok(body) } else { Err(header.error) }))
+    }
+
+    /// The next event that a client is told.
+    pub(super) fn event(&mut self, client: &Client) -> Option<(EventKind, String)> {
+        let (header, body) = self.hear(client)?;
+        assert_eq!(header.xid, xid::EVENT);
+        let body = body.unwrap();
+        let event = Event::read(&mut Reader::new(&body)).unwrap();
+        Some((event.kind, event.path.into_owned()))
+    }
+
+    /// Asks, and takes the answer, which has to be the next that the client hears.
+    pub(super) fn ask<R>(
+        &mut self,
+        client: &Client,
+        request: &Request<'_>,
+        look: impl FnOnce(Reply<'_>) -> R,
+    ) -> Result<R, ErrorCode> {
+        self.send(client, 5, request);
+        let (header, body) = self.hear(client).expect("an answer");
+        assert_eq!(header.xid, 5);
+        let body = body?;
+        let mut reader = Reader::new(&body);
+        let reply = Reply::read(request.kind(), &mut reader).unwrap();
+        assert_eq!(reader.remaining(), 0);
+        Ok(look(reply))
+    }
+
+    pub(super) fn create(&mut self, client: &Client, path: &str, flags: i32) -> Result<String, ErrorCode> {
+        self.ask(client, &Request::Op(create(path, b"x", flags)), |reply| match reply {
+            Reply::Path(path) => path.into_owned(),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    pub(super) fn delete(&mut self, client: &Client, path: &str) -> Result<(), ErrorCode> {
+        self.ask(client, &Request::Op(Op::Delete { path, version: -1 }), |_| ())
+    }
+
+    pub(super) fn set(&mut self, client: &Client, path: &str, data: &[u8]) -> Result<(), ErrorCode> {
+        self.ask(client, &Request::Op(Op::SetData { path, data: Some(data), version: -1 }), |_| ())
+    }
+
+    pub(super) fn exists(&mut self, client: &Client, path: &str, watch: bool) -> bool {
+        self.ask(client, &Request::Exists { path, watch }, |_| ()).is_ok()
+    }
+
+    pub(super) fn children(
+        &mut self,
+        client: &Client,
+        path: &str,
+        watch: bool,
+    ) -> Result<Vec<String>, ErrorCode> {
+        self.ask(client, &Request::GetChildren { path, watch, with_stat: false }, |reply| match reply {
+            Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    /// The server after a crash: everything that was appended is there. With `compacts` only the latest record of each key is.
+    pub(super) fn restart(&mut self, compacts: bool) {
+        if compacts {
+            let latest: HashMap<Bytes, i64> =
+                self.log.iter().map(|(offset, (key, _))| (key.clone(), *offset)).collect();
+            self.log.retain(|offset, (key, value)| latest[key] == *offset && value.is_some());
+        }
+        let mut core = ZnodeCoordinator::new(Rc::clone(&self.settings), [8; 32]);
+        for (key, value) in self.log.values() {
+            core.replay(&ZnodeRecord::decode(key, value.as_deref()).unwrap());
+        }
+        self.core = core;
+        self.inbox.clear();
+        self.decide(|core, now| core.loaded(now));
+    }
+
+    /// Every node but those that are always there, with all that a client can read.
+    pub(super) fn dump(&self) -> String {
+        let mut text = String::new();
+        self.core.tree.walk("/", &mut |path, node| {
+            text += &format!("{path} {:?} {:?}\n", node.stat(), node.state);
+        });
+        text
+    }
+}
+
+/// An operation that creates a node which is open to everybody.
+pub(super) fn create<'a>(path: &'a str, data: &'a [u8], flags: i32) -> Op<'a> {
+    let acl = vec![protocol::zookeeper::Acl::OPEN];
+    Op::Create { kind: OpCode::CREATE, path, data: Some(data), acl, flags, ttl_ms: None }
+}

@@ -1,0 +1,252 @@
+//! Operations that change nodes, alone or as parts of a transaction. They check what ZooKeeper's `PrepRequestProcessor` does, in its order: of several errors
+//! clients get the same one.
+
+use std::rc::Rc;
+
+use protocol::zookeeper::{Acl, CreateMode, ErrorCode, Op, OpCode, OpResult, Stat, permission};
+use storage::planted::{Planted, PlantedBug};
+
+use super::access::{Identities, list_bytes};
+use super::draft::Draft;
+use super::kafka::View;
+use super::node::{Lifetime, NodeState};
+use super::path;
+use super::quota::Quotas;
+use super::restore::Restored;
+
+/// The longest time to live of a node: 34 years.
+pub(super) const TIME_TO_LIVE_MAX_MS: i64 = (1 << 40) - 1;
+
+/// Each change writes its node's whole access control list, so a short `multi` could come to gigabytes. Bytes of lists in one, at most.
+const ACL_BYTES_MAX: usize = 4 << 20;
+
+/// Who asks, and what is to be heeded.
+#[derive(Debug, Clone, Copy)]
+pub struct Context<'a> {
+    /// What the client has shown to be.
+    pub who: &'a Identities,
+    /// Its session.
+    pub session: i64,
+    /// The nodes that exist without being stored.
+    pub view: &'a View,
+    /// Limits of parts of the tree.
+    pub quotas: &'a Quotas,
+    /// Whether the tree may have no further nodes.
+    pub is_full: bool,
+    /// The nodes that it has just restored.
+    pub(super) restored: &'a Restored,
+    /// The rule that is left out.
+    pub planted: Planted,
+}
+
+/// Carries out one operation.
+///
+/// # Errors
+/// What the client is told; the draft has to be discarded.
+pub fn apply<'a>(
+    draft: &mut Draft<'_>,
+    context: Context<'_>,
+    op: &Op<'a>,
+) -> Result<OpResult<'a>, ErrorCode> {
+    if draft.acl_bytes > ACL_BYTES_MAX {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
+    let is_unstored = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
+    match op {
+        Op::Create { flags, .. }
+            if is_unstored && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
+        {
+            Err(ErrorCode::NODE_EXISTS)
+        }
+        Op::Delete { .. } if is_unstored => Err(ErrorCode::NOT_EMPTY),
+        Op::Check { version, .. } if is_unstored => next_version(0, *version).map(|_| OpResult::Check),
+        Op::Create { kind, path, data, acl, flags, ttl_ms } => {
+            let (path, stat) = create(draft, context, path, *data, acl, *flags, *ttl_ms)?;
+            Ok(match *kind {
+                OpCode::CREATE => OpResult::Create(path.into()),
+                _ => OpResult::Create2(path.into(), stat),
+            })
+        }
+        Op::Delete { path, version } => delete(draft, context, path, *version).map(|()| OpResult::Delete),
+        Op::SetData { path, data, version } => {
+            set_data(draft, context, path, *data, *version).map(OpResult::SetData)
+        }
+        Op::Check { path, version } => {
+            let node = find(draft, path)?;
+            allow(context, &node, permission::READ)?;
+            next_version(node.version, *version)?;
+            Ok(OpResult::Check)
+        }
+        Op::GetChildren { .. } | Op::GetData { .. } => Err(ErrorCode::UNIMPLEMENTED),
+    }
+}
+
+/// Stores a node that applications share with Kafka, such as `/config`, before its first change. It gets the ACL of its nearest stored ancestor.
+pub(super) fn store_shared(draft: &mut Draft<'_>, context: Context<'_>, path: &str) -> Result<(), ErrorCode> {
+    if !context.view.is_shared(path) || draft.node(path).is_some() {
+        return Ok(());
+    }
+    let acl = path::upwards(path).find_map(|above| draft.node(above)).ok_or(ErrorCode::NO_NODE)?.acl;
+    let data = context.view.find(path).and_then(|found| found.data);
+    create(
+        draft,
+        context,
+        path,
+        data.as_deref(),
+        &acl,
+        CreateMode::Persistent { is_sequential: false }.flags(),
+        None,
+    )
+    .map(drop)
+}
+
+pub(super) fn find<'d>(draft: &'d Draft<'_>, path: &str) -> Result<NodeState<&'d [u8]>, ErrorCode> {
+    if !path::is_valid(path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    draft.node(path).ok_or(ErrorCode::NO_NODE)
+}
+
+pub(super) fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i32) -> Result<(), ErrorCode> {
+    if context.who.may(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
+}
+
+/// The version after a change, if the node has the one that the client expects. -1 means any, so no node ever has it.
+fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
+    if expected != -1 && expected != current {
+        return Err(ErrorCode::BAD_VERSION);
+    }
+    Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
+}
+
+fn create(
+    draft: &mut Draft<'_>,
+    context: Context<'_>,
+    path: &str,
+    data: Option<&[u8]>,
+    acl: &[Acl<'_>],
+    flags: i32,
+    ttl_ms: Option<i64>,
+) -> Result<(String, Stat), ErrorCode> {
+    let mode = CreateMode::from_flags(flags).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+    let lifetime = match (mode, ttl_ms) {
+        (CreateMode::TimeToLive { .. }, Some(ms @ 1..=TIME_TO_LIVE_MAX_MS)) => Lifetime::TimeToLive(ms),
+        (CreateMode::TimeToLive { .. }, _) => return Err(ErrorCode::BAD_ARGUMENTS),
+        (CreateMode::Persistent { .. }, _) => Lifetime::Persistent,
+        (CreateMode::Ephemeral { .. }, _) => Lifetime::Session(context.session),
+        (CreateMode::Container, _) => Lifetime::Container,
+    };
+    let (parent, _) = path::split(path).ok_or(match path {
+        "/" => ErrorCode::NODE_EXISTS,
+        _ => ErrorCode::BAD_ARGUMENTS,
+    })?;
+    let acl = context.who.resolve(acl)?;
+    store_shared(draft, context, parent)?;
+    let above = find(draft, parent)?;
+    allow(context, &above, permission::CREATE)?;
+    let is_below_ephemeral = matches!(above.lifetime, Lifetime::Session(_));
+    let mut path = path.to_owned();
+    if mode.is_sequential() {
+        let (family, children) = draft.family(parent);
+        let number =
+            if context.planted.has(PlantedBug::NameByChildren) { children as i32 } else { family.creations };
+        path.push_str(&format!("{number:010}"));
+    }
+    if !path::is_valid(&path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    if draft.node(&path).is_some() {
+        return Err(ErrorCode::NODE_EXISTS);
+    }
+    if is_below_ephemeral {
+        return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
+    }
+    if context.is_full {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
+    context.quotas.check(&path, 1, data.map_or(0, <[u8]>::len) as i64)?;
+    let state = NodeState {
+        data: data.map(Rc::from),
+        acl: Rc::new(acl),
+        created: draft.zxid,
+        modified: draft.zxid,
+        created_ms: draft.now_ms,
+        modified_ms: draft.now_ms,
+        version: 0,
+        acl_version: 0,
+        lifetime,
+    };
+    draft.create(&path, state);
+    let stat = draft.stat(&path).expect("it was created");
+    Ok((path, stat))
+}
+
+fn delete(draft: &mut Draft<'_>, context: Context<'_>, path: &str, version: i32) -> Result<(), ErrorCode> {
+    let (parent, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+    if path::is_built_in(path) || !path::is_valid(path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    allow(context, &find(draft, parent)?, permission::DELETE)?;
+    let node = find(draft, path)?;
+    next_version(node.version, version)?;
+    if draft.family(path).1 > 0 {
+        return Err(ErrorCode::NOT_EMPTY);
+    }
+    draft.delete(path);
+    Ok(())
+}
+
+fn set_data(
+    draft: &mut Draft<'_>,
+    context: Context<'_>,
+    path: &str,
+    data: Option<&[u8]>,
+    version: i32,
+) -> Result<Stat, ErrorCode> {
+    store_shared(draft, context, path)?;
+    let node = find(draft, path)?;
+    allow(context, &node, permission::WRITE)?;
+    let more_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
+    if more_bytes > 0 && context.is_full {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
+    context.quotas.check(path, 0, more_bytes)?;
+    let state = NodeState {
+        version: next_version(node.version, version)?,
+        modified: draft.zxid,
+        modified_ms: draft.now_ms,
+        ..node.with_data(data.map(Rc::from))
+    };
+    draft.set(path, state);
+    Ok(draft.stat(path).expect("it was found"))
+}
+
+/// Changes who may do what with a node.
+///
+/// # Errors
+/// What the client is told.
+pub fn set_acl(
+    draft: &mut Draft<'_>,
+    context: Context<'_>,
+    path: &str,
+    acl: &[Acl<'_>],
+    version: i32,
+) -> Result<Stat, ErrorCode> {
+    if !path::is_valid(path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    let acl = context.who.resolve(acl)?;
+    store_shared(draft, context, path)?;
+    let node = find(draft, path)?;
+    allow(context, &node, permission::ADMIN)?;
+    if context.is_full && list_bytes(&acl) > list_bytes(&node.acl) {
+        return Err(ErrorCode::QUOTA_EXCEEDED);
+    }
+    let state = NodeState {
+        acl_version: next_version(node.acl_version, version)?,
+        acl: Rc::new(acl),
+        ..node.with_data(node.data.map(Rc::from))
+    };
+    draft.set(path, state);
+    Ok(draft.stat(path).expect("it was found"))
+}
