@@ -12,6 +12,9 @@
 use thiserror::Error;
 use uuid::Uuid;
 
+/// The version of the framing of metadata entries.
+pub const ENTRY_VERSION: u8 = 1;
+
 /// Why an entry of the metadata log could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
@@ -36,7 +39,7 @@ pub enum RecordError {
     /// The entry's framing is of a newer version.
     #[error(
         "metadata entry has format version {0}, but this broker supports up to {max}: it was written by a newer broker",
-        max = crate::metadata::entry::ENTRY_VERSION
+        max = ENTRY_VERSION
     )]
     UnknownEntryVersion(u8),
     /// The record's kind is not known here.
@@ -61,59 +64,61 @@ pub enum RecordError {
 
 /// Appends fields to a buffer.
 #[derive(Debug, Default)]
-pub(crate) struct Writer {
-    pub(crate) bytes: Vec<u8>,
+pub struct Writer {
+    /// What has been written.
+    pub bytes: Vec<u8>,
 }
 
+#[expect(missing_docs, reason = "the methods are named after the types in the module's table")]
 impl Writer {
-    pub(crate) fn u8(&mut self, value: u8) {
+    pub fn u8(&mut self, value: u8) {
         self.bytes.push(value);
     }
 
-    pub(crate) fn bool(&mut self, value: bool) {
+    pub fn bool(&mut self, value: bool) {
         self.bytes.push(u8::from(value));
     }
 
-    pub(crate) fn u16(&mut self, value: u16) {
+    pub fn u16(&mut self, value: u16) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn i16(&mut self, value: i16) {
+    pub fn i16(&mut self, value: i16) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn i32(&mut self, value: i32) {
+    pub fn i32(&mut self, value: i32) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn i64(&mut self, value: i64) {
+    pub fn i64(&mut self, value: i64) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn len(&mut self, value: usize) {
+    pub fn len(&mut self, value: usize) {
         let value = u32::try_from(value).expect("no list or string of a metadata record has 2^32 elements");
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn u32(&mut self, value: u32) {
+    pub fn u32(&mut self, value: u32) {
         self.bytes.extend_from_slice(&value.to_be_bytes());
     }
 
-    pub(crate) fn byte_string(&mut self, value: &[u8]) {
+    pub fn byte_string(&mut self, value: &[u8]) {
         self.len(value.len());
         self.bytes.extend_from_slice(value);
     }
 
-    pub(crate) fn uuid(&mut self, value: Uuid) {
+    pub fn uuid(&mut self, value: Uuid) {
         self.bytes.extend_from_slice(value.as_bytes());
     }
 
-    pub(crate) fn string(&mut self, value: &str) {
+    pub fn string(&mut self, value: &str) {
         self.len(value.len());
         self.bytes.extend_from_slice(value.as_bytes());
     }
 
-    pub(crate) fn optional_string(&mut self, value: Option<&str>) {
+    pub fn optional_string(&mut self, value: Option<&str>) {
         self.bool(value.is_some());
         if let Some(value) = value {
             self.string(value);
@@ -121,12 +126,12 @@ impl Writer {
     }
 
     /// Reserves room for a u32 length that [`Writer::close_length`] fills in.
-    pub(crate) fn open_length(&mut self) -> usize {
+    pub fn open_length(&mut self) -> usize {
         self.bytes.extend_from_slice(&[0; 4]);
         self.bytes.len()
     }
 
-    pub(crate) fn close_length(&mut self, start: usize) {
+    pub fn close_length(&mut self, start: usize) {
         let length = u32::try_from(self.bytes.len() - start).expect("a metadata record is far below 4 GiB");
         self.bytes[start - 4..start].copy_from_slice(&length.to_be_bytes());
     }
@@ -134,20 +139,21 @@ impl Writer {
 
 /// Takes fields from a slice; never reads beyond it, never allocates more than it has bytes.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     bytes: &'a [u8],
 }
 
+#[expect(missing_docs, reason = "the methods are named after the types in the module's table")]
 impl<'a> Reader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+    pub fn new(bytes: &'a [u8]) -> Self {
         Reader { bytes }
     }
 
-    pub(crate) fn remaining(&self) -> usize {
+    pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
-    pub(crate) fn take(&mut self, needed: usize, what: &'static str) -> Result<&'a [u8], RecordError> {
+    pub fn take(&mut self, needed: usize, what: &'static str) -> Result<&'a [u8], RecordError> {
         match self.bytes.split_at_checked(needed) {
             Some((head, tail)) => {
                 self.bytes = tail;
@@ -161,11 +167,11 @@ impl<'a> Reader<'a> {
         Ok(self.take(N, what)?.try_into().expect("take returned N bytes"))
     }
 
-    pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, RecordError> {
+    pub fn u8(&mut self, what: &'static str) -> Result<u8, RecordError> {
         Ok(self.array::<1>(what)?[0])
     }
 
-    pub(crate) fn bool(&mut self, what: &'static str) -> Result<bool, RecordError> {
+    pub fn bool(&mut self, what: &'static str) -> Result<bool, RecordError> {
         match self.u8(what)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -173,32 +179,32 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn u16(&mut self, what: &'static str) -> Result<u16, RecordError> {
+    pub fn u16(&mut self, what: &'static str) -> Result<u16, RecordError> {
         Ok(u16::from_be_bytes(self.array(what)?))
     }
 
-    pub(crate) fn i16(&mut self, what: &'static str) -> Result<i16, RecordError> {
+    pub fn i16(&mut self, what: &'static str) -> Result<i16, RecordError> {
         Ok(i16::from_be_bytes(self.array(what)?))
     }
 
-    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, RecordError> {
+    pub fn u32(&mut self, what: &'static str) -> Result<u32, RecordError> {
         Ok(u32::from_be_bytes(self.array(what)?))
     }
 
-    pub(crate) fn i32(&mut self, what: &'static str) -> Result<i32, RecordError> {
+    pub fn i32(&mut self, what: &'static str) -> Result<i32, RecordError> {
         Ok(i32::from_be_bytes(self.array(what)?))
     }
 
-    pub(crate) fn i64(&mut self, what: &'static str) -> Result<i64, RecordError> {
+    pub fn i64(&mut self, what: &'static str) -> Result<i64, RecordError> {
         Ok(i64::from_be_bytes(self.array(what)?))
     }
 
-    pub(crate) fn uuid(&mut self, what: &'static str) -> Result<Uuid, RecordError> {
+    pub fn uuid(&mut self, what: &'static str) -> Result<Uuid, RecordError> {
         Ok(Uuid::from_bytes(self.array(what)?))
     }
 
     /// The number of elements of a list each of which takes at least `element_size` bytes.
-    pub(crate) fn len(&mut self, element_size: usize, what: &'static str) -> Result<usize, RecordError> {
+    pub fn len(&mut self, element_size: usize, what: &'static str) -> Result<usize, RecordError> {
         let count = self.u32(what)?;
         let needed = u64::from(count) * element_size as u64;
         if needed > self.bytes.len() as u64 {
@@ -207,16 +213,16 @@ impl<'a> Reader<'a> {
         Ok(count as usize)
     }
 
-    pub(crate) fn byte_string(&mut self, what: &'static str) -> Result<&'a [u8], RecordError> {
+    pub fn byte_string(&mut self, what: &'static str) -> Result<&'a [u8], RecordError> {
         let length = self.len(1, what)?;
         self.take(length, what)
     }
 
-    pub(crate) fn string(&mut self, what: &'static str) -> Result<&'a str, RecordError> {
+    pub fn string(&mut self, what: &'static str) -> Result<&'a str, RecordError> {
         std::str::from_utf8(self.byte_string(what)?).map_err(|_| RecordError::Invalid(what))
     }
 
-    pub(crate) fn optional_string(&mut self, what: &'static str) -> Result<Option<&'a str>, RecordError> {
+    pub fn optional_string(&mut self, what: &'static str) -> Result<Option<&'a str>, RecordError> {
         if self.bool(what)? { self.string(what).map(Some) } else { Ok(None) }
     }
 }

@@ -131,7 +131,7 @@ const DEADLINES_PER_TICK: usize = 1_000;
 
 /// Does what is due, for a coordinator's [`tick`](Coordinator::tick): one thing after the other, until one of them has records. What is decided next may depend on
 /// their being replayed.
-pub(crate) fn do_due<C: Coordinator, Due>(
+pub fn do_due<C: Coordinator, Due>(
     coordinator: &mut C,
     next: impl Fn(&mut C) -> Option<Due>,
     act: impl Fn(&mut C, Due) -> OutputOf<C>,

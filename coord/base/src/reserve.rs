@@ -20,7 +20,7 @@ const GROUPS_MAX: usize = 64;
 
 /// A request for memory from a pool. All sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Demand<'a> {
+pub struct Demand<'a> {
     /// What the request adds.
     pub bytes: usize,
     /// The pool's size without that.
@@ -37,7 +37,7 @@ pub(crate) struct Demand<'a> {
 
 /// What a group holds of a pool, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Holding {
+pub struct Holding {
     /// Now.
     pub bytes: usize,
     /// The most that open transactions may add to it.
@@ -46,7 +46,7 @@ pub(crate) struct Holding {
 
 /// The reserve of one pool.
 #[derive(Debug, Default)]
-pub(crate) struct Reserve(RefCell<Ledger>);
+pub struct Reserve(RefCell<Ledger>);
 
 /// All sizes are in bytes.
 #[derive(Debug, Default)]

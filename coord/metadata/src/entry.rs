@@ -54,7 +54,7 @@
 
 use std::sync::Arc;
 
-use coord_base::codec::{Reader, RecordError, Writer};
+use coord_base::codec::{ENTRY_VERSION, Reader, RecordError, Writer};
 use coord_base::config::ConfigResourceType;
 use coord_base::types::{BrokerId, LeaderEpoch, PartitionId};
 use storage::remote::codec::Document;
@@ -67,8 +67,6 @@ use super::record::{Kind, MetadataRecord};
 use super::security_records;
 use super::slots::Slots;
 
-/// Version of an entry's framing that [`encode_entry`] writes.
-pub const ENTRY_VERSION: u8 = 1;
 /// Version of a record that holds partitions with eligible leaders and reassignments.
 const WHOLE_PARTITION_VERSION: u8 = 1;
 /// Version of a record that also holds their damaged replicas.

@@ -104,12 +104,12 @@ impl TopicImage {
 
     /// Whether it has `remote.storage.enable`.
     pub fn is_tiered(&self) -> bool {
-        super::decide::is_true(&self.configs, "remote.storage.enable")
+        coord_base::config::is_true(&self.configs, "remote.storage.enable")
     }
 
     /// Whether its new records go to the bucket.
     pub fn is_uploaded(&self) -> bool {
-        self.is_tiered() && !super::decide::is_true(&self.configs, "remote.log.copy.disable")
+        self.is_tiered() && !coord_base::config::is_true(&self.configs, "remote.log.copy.disable")
     }
 
     /// Partitions with their indexes, in order.

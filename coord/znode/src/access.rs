@@ -171,7 +171,7 @@ impl Identities {
 pub fn digest(credentials: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(credentials).ok()?;
     let user = text.split(':').next().unwrap_or_default();
-    Some(format!("{user}:{}", STANDARD.encode(sha1(&[credentials.as_bytes()]))))
+    Some(format!("{user}:{}", STANDARD.encode(sha1(&[credentials]))))
 }
 
 fn is_valid(scheme: &str, id: &str) -> bool {

@@ -37,7 +37,7 @@ pub use bucket::{
     generations_directory, rereading,
 };
 pub use chunk::ChunkBuilder;
-pub(crate) use chunk::Footer;
+pub(crate) use chunk::{Block, Footer};
 pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
 pub use inventory::{Inventory, Objects, RemoteDamage};

@@ -13,6 +13,7 @@ mod cut_readers;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "one of them measures")]
 mod direct;
+mod direct_disk;
 mod failing;
 mod gentle;
 mod harness;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::compression::{Compression, DecompressionLimit};
-use protocol::records::{self, BatchError, BatchView, Origin, RecordError, ValidatedBatch, ValidationLimits};
+use protocol::records::{self, BatchError, BatchView, Origin, ValidatedBatch, ValidationLimits};
 use protocol::wire::Few;
 use storage::config::{TimestampType, TopicCompression};
 use storage::{AppendContext, LeaderEpoch, LogConfig, TopicIdPartition, WallClockMs};

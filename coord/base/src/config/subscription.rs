@@ -47,8 +47,10 @@ const SELECTORS: [(&str, Selector); 6] = [
 /// Asks some clients for some metrics.
 #[derive(Debug)]
 pub struct Subscription {
-    pub(super) prefixes: Vec<String>,
-    pub(super) interval_ms: i32,
+    /// The prefixes of the metrics' names.
+    pub prefixes: Vec<String>,
+    /// The push interval.
+    pub interval_ms: i32,
     patterns: Vec<(Selector, NamePattern)>,
 }
 
@@ -78,7 +80,8 @@ impl Subscription {
         Ok(Subscription { prefixes, interval_ms, patterns: parse_patterns(value(MATCH))? })
     }
 
-    pub(super) fn matches(&self, client: &ClientInstance<'_>) -> bool {
+    /// Whether the subscription applies to the client.
+    pub fn matches(&self, client: &ClientInstance<'_>) -> bool {
         self.patterns.iter().all(|(select, pattern)| pattern.is_match(&select(client)))
     }
 }

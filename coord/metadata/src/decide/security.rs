@@ -51,7 +51,7 @@ pub fn create_acls(
     let mut records = Vec::new();
     let outcomes = entries.into_iter().map(|entry| {
         let entry = entry?;
-        coord_base::security::acl::check(entry)?;
+        coord_base::security::acl::check(&entry)?;
         // An older node would not match the subnet, and so ignore a DENY.
         if entry.host.contains('/') && image.features().get(SECURITY_VERSION).is_none_or(|level| *level < 2) {
             return Err(CoordError::UnsupportedVersion(format!(

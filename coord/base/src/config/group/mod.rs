@@ -313,7 +313,7 @@ pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Res
 }
 
 /// Checks the dynamic broker configs that are defaults of group configs against the broker's limits.
-pub(crate) fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), String> {
+pub fn check_defaults(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), String> {
     broker.bounded.iter().try_for_each(|row| {
         let value = configs.get(&format!("group.{}", row.name)).and_then(|value| value.trim().parse().ok());
         value

@@ -61,14 +61,14 @@ macro_rules! oracles {
         #[test]
         fn every_message_agrees_with_the_oracle_in_every_version() {
             let mut compared = 0;
-            $(if_in_oracle!($module { crate::apart(|| { oracles!(@run compared $module $message); }); });)*
+            $(if_in_oracle!($module { crate::gen_values::apart(|| { oracles!(@run compared $module $message); }); });)*
             assert!(compared > 400, "only {compared} pairs of message and version were compared");
         }
 
         #[test]
         fn defaults_and_what_may_be_dropped_agree_with_the_oracle_when_versions_change() {
             let mut differences: Vec<String> = Vec::new();
-            $(if_in_oracle!($module { crate::apart(|| { oracles!(@change differences $module $message); }); });)*
+            $(if_in_oracle!($module { crate::gen_values::apart(|| { oracles!(@change differences $module $message); }); });)*
             assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
         }
 

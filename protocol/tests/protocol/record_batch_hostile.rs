@@ -1,13 +1,9 @@
 //! Batches that are damaged, or made to hurt: an error each, without a panic and without large allocations.
 
-#[path = "support/counting_allocator.rs"]
-mod counting_allocator;
-#[path = "support/exercise_batch.rs"]
-mod exercise_batch;
 
 use bytes::Bytes;
-use counting_allocator::peak_of;
-use exercise_batch::exercise_batch;
+use crate::counting_allocator::peak_of;
+use crate::exercise_batch::exercise_batch;
 use protocol::{
     compression::{Compression, CompressionError, DecompressionLimit, compress, decompress_bounded},
     records::{

@@ -7,7 +7,7 @@ macro_rules! round_trips {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
         fn what_is_written_is_read_again_in_every_version() {
-            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
+            $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 for seed in 0..10 {
                     let value: messages::$module::$message = Generate::generate(&mut Gen::new(seed), version);
                     let mut e = Encoder::new();
@@ -27,7 +27,7 @@ macro_rules! round_trips {
 
         #[test]
         fn a_frame_cut_anywhere_is_refused() {
-            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
+            $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(7), version);
                 let mut e = Encoder::new();
                 value.encode(&mut e, version).expect("a value valid in the version");
@@ -41,7 +41,7 @@ macro_rules! round_trips {
 
         #[test]
         fn versions_beyond_the_schema_are_refused() {
-            $(crate::apart(|| for version in [$low - 1, $high + 1] {
+            $(crate::gen_values::apart(|| for version in [$low - 1, $high + 1] {
                 let read = messages::$module::$message::decode(&mut Decoder::new(&[0; 64]), version);
                 assert!(matches!(read, Err(DecodeError::UnsupportedVersion { .. })), "{}", stringify!($message));
                 let mut e = Encoder::new();

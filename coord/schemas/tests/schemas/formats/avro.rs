@@ -2,7 +2,7 @@
 
 use schemas::Format::Avro;
 
-use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
 fn record(fields: &str) -> String {
     format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#)

@@ -1,6 +1,6 @@
 use schemas::Format::Json;
 
-use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
 #[test]
 fn a_reader_may_only_be_looser() {

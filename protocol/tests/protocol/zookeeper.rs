@@ -9,8 +9,7 @@ use protocol::zookeeper::{
     OpResult, Reader, Reply, ReplyHeader, Request, RequestHeader, Stat, Word, Writer,
 };
 
-#[path = "support/exercise_zookeeper.rs"]
-mod exercise_zookeeper;
+use crate::exercise_zookeeper;
 
 fn read(bytes: &[u8]) -> Result<(RequestHeader, Request<'_>), JuteError> {
     let mut reader = Reader::new(bytes);

@@ -1,6 +1,6 @@
 use schemas::Format::Protobuf;
 
-use crate::{assert_invalid, assert_verdicts, parse, try_parse};
+use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
 pub const PROTO3: &str = r#"
 syntax = "proto3";

@@ -1,11 +1,9 @@
 //! Logins that are damaged, or made up: each message is read or refused, without a panic.
 
-#[path = "support/exercise_sasl.rs"]
-mod exercise_sasl;
 
 use std::sync::LazyLock;
 
-use exercise_sasl::exercise_sasl;
+use crate::exercise_sasl::exercise_sasl;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -1,5 +1,5 @@
 //! `docs/topic-configs.md` says exactly what the table of topic configs says. After a change of the table:
-//! `UPDATE_DOCS=1 cargo test -p coord --test topic_config_docs`.
+//! `UPDATE_DOCS=1 cargo test --test coord topic_config_docs`.
 
 use std::fmt::Write as _;
 
@@ -83,6 +83,6 @@ fn the_documentation_of_topic_configs_is_that_of_the_table() {
     let found = std::fs::read_to_string(path).expect("docs/topic-configs.md exists");
     assert!(
         found == wanted,
-        "docs/topic-configs.md is out of date: UPDATE_DOCS=1 cargo test -p coord --test topic_config_docs"
+        "docs/topic-configs.md is out of date: UPDATE_DOCS=1 cargo test --test coord topic_config_docs"
     );
 }

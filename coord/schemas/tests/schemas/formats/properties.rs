@@ -6,7 +6,7 @@ use schemas::Format;
 use schemas::json::Json;
 use serde_json::Value;
 
-use crate::{parse, protobuf, try_parse};
+use super::{parse, protobuf, try_parse};
 
 const AVRO: &str = r#"{"type":"record","name":"a.R","fields":[{"name":"next","type":["null","R"],"default":null},
     {"name":"long","type":"long"},{"name":"map","type":{"type":"map","values":{"type":"array","items":"string"}}}]}"#;

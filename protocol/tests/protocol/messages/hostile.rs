@@ -1,53 +1,13 @@
 //! Bytes that no honest sender would send: decoding them must not panic and must allocate little.
 
+use crate::counting_allocator::peak_of;
 use crate::gen_values::{Gen, Generate};
 use protocol::{Decoder, Encoder, Message, messages, wire::MEMORY_FACTOR};
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    cell::Cell,
-};
 
-/// Counts what the current thread allocates.
-struct Counting;
-
-thread_local! {
-    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-}
-
-fn count(bytes: usize) {
-    // A thread that is ending has no counter any more; nobody asks for it then.
-    let _ = ALLOCATED.try_with(|allocated| allocated.set(allocated.get() + bytes));
-}
-
-// SAFETY: every call is passed on unchanged to the system allocator; counting neither allocates nor panics.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
-        // SAFETY: the caller keeps the contract of GlobalAlloc::alloc.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller keeps the contract of GlobalAlloc::dealloc; the memory came from System.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-
-    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        count(new_size);
-        // SAFETY: the caller keeps the contract of GlobalAlloc::realloc; the memory came from System.
-        unsafe { System.realloc(pointer, layout, new_size) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-/// Decodes a frame and checks that everything allocated on the way stays within the documented bound.
+/// Decodes a frame and checks that its peak memory stays within the documented bound.
 /// What can be read must be written again, in bytes that are stable from then on.
 fn attack<'a, M: Message<'a>>(frame: &'a [u8], version: i16) -> Option<M> {
-    let before = ALLOCATED.get();
-    let message = M::decode(&mut Decoder::new(frame), version);
-    let allocated = ALLOCATED.get() - before;
+    let (message, allocated) = peak_of(|| M::decode(&mut Decoder::new(frame), version));
     let allowed = MEMORY_FACTOR * frame.len();
     assert!(allocated <= allowed, "{} v{version}: {allocated} bytes for a frame of {}", M::NAME, frame.len());
     message.ok()
@@ -72,7 +32,7 @@ macro_rules! attacks {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
         fn a_huge_length_anywhere_in_any_message_allocates_next_to_nothing() {
-            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
+            $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(3), version);
                 let honest = encode(&value, version);
                 let step = 1 + honest.len() / 200;
@@ -89,7 +49,7 @@ macro_rules! attacks {
 
         #[test]
         fn a_frame_of_one_repeated_byte_stays_within_the_bound() {
-            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
+            $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 for byte in [0, 1, 2, 3, 0x0f, 0x7f, 0x80, 0xff] {
                     attack::<messages::$module::$message>(&[byte; 3000], version);
                 }
@@ -98,7 +58,7 @@ macro_rules! attacks {
 
         #[test]
         fn random_and_damaged_frames_never_panic_and_what_they_mean_survives() {
-            $(crate::apart(|| for version in messages::$module::$message::VERSIONS {
+            $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let mut g = Gen::new(version as u64);
                 for round in 0..60u64 {
                     let mut frame = if round % 3 == 0 {

@@ -119,4 +119,9 @@ impl Gen {
     }
 }
 
+/// Gives one message's checks a function of their own. The time to compile a function grows faster than its size.
+pub fn apart(check: impl FnOnce()) {
+    check();
+}
+
 include!(concat!(env!("OUT_DIR"), "/generate.rs"));

@@ -1,13 +1,9 @@
 //! Records of clients before Kafka 0.11: from message sets to batches, and back.
 
-#[path = "support/counting_allocator.rs"]
-mod counting_allocator;
-#[path = "support/exercise_message_set.rs"]
-mod exercise_message_set;
 
 use bytes::Bytes;
-use counting_allocator::peak_of;
-use exercise_message_set::exercise_message_set;
+use crate::counting_allocator::peak_of;
+use crate::exercise_message_set::exercise_message_set;
 use proptest::{collection::vec, option, prelude::*};
 use protocol::ErrorCode;
 use protocol::compression::{

@@ -1,0 +1,4 @@
+//! The schema formats and the registry.
+
+mod formats;
+mod registry;
