@@ -21,20 +21,16 @@
 pub mod acl;
 pub mod api;
 pub mod client;
-pub mod compression;
 pub mod crypto;
 pub mod duration;
-pub mod error;
 pub mod frame;
 pub mod header;
 pub mod jaas;
-pub mod message_set;
 pub mod messages;
 pub mod otlp;
 pub mod partitioner;
 pub mod properties;
 pub mod providers;
-pub mod records;
 pub mod sasl;
 pub mod uuid_text;
 pub mod wire;
@@ -42,5 +38,6 @@ pub mod zookeeper;
 
 pub use api::ApiKey;
 pub use error::ErrorCode;
+pub use protocol_records::{compression, error, message_set, records};
 pub use uuid_text::{parse_uuid_text, uuid_text};
 pub use wire::{DecodeError, Decoder, EncodeError, Encoder, Message, Records, Request, TaggedFields};

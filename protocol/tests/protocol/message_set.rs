@@ -1,9 +1,8 @@
 //! Records of clients before Kafka 0.11: from message sets to batches, and back.
 
-
-use bytes::Bytes;
 use crate::counting_allocator::peak_of;
 use crate::exercise_message_set::exercise_message_set;
+use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
 use protocol::ErrorCode;
 use protocol::compression::{

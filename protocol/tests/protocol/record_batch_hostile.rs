@@ -1,9 +1,8 @@
 //! Batches that are damaged, or made to hurt: an error each, without a panic and without large allocations.
 
-
-use bytes::Bytes;
 use crate::counting_allocator::peak_of;
 use crate::exercise_batch::exercise_batch;
+use bytes::Bytes;
 use protocol::{
     compression::{Compression, CompressionError, DecompressionLimit, compress, decompress_bounded},
     records::{

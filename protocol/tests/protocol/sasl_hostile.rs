@@ -1,6 +1,5 @@
 //! Logins that are damaged, or made up: each message is read or refused, without a panic.
 
-
 use std::sync::LazyLock;
 
 use crate::exercise_sasl::exercise_sasl;
