@@ -49,7 +49,7 @@ pub use guard::{Guard, Pulse};
 pub use launch::ExecutorThread;
 pub use reactor::timer::Timer;
 pub use recent::RecentMap;
-pub use task::{sleep, spawn, spawn_task, timeout, wait_for_next_poll, yield_now};
+pub use task::{join_all, sleep, spawn, spawn_boxed, spawn_task, timeout, wait_for_next_poll, yield_now};
 pub use tcp::{TcpListener, TcpStream};
 
 /// Makes every panic end the process: a broken invariant on one shard is not survived by the others. Call it first thing in `main`.

@@ -16,12 +16,12 @@ pub use outside::Outside;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
-use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use futures::future::{Either, join_all};
+use futures::FutureExt;
+use futures::future::{Either, LocalBoxFuture};
 use tokio::sync::oneshot;
 
 use crate::guard::Pulse;
@@ -59,7 +59,7 @@ async fn to_each<F: Clone, C: Future>(
     f: F,
     call: impl Fn(ShardId, F) -> C,
 ) -> Vec<C::Output> {
-    join_all(shards.map(|target| call(target, f.clone()))).await
+    crate::join_all(shards.map(|target| call(target, f.clone()))).await
 }
 
 /// One shard's end of the mesh. `S` is the state that calls run on: the broker's `Shard`.
@@ -179,7 +179,8 @@ impl<S: HasMesh> Mesh<S> {
                 let state_for_answer = state.clone();
                 // For the guard: work on this shard until the answer is on its way.
                 let working = state.mesh().pulse().begin();
-                begin(f(state), move |result: R| {
+                let future = f(state);
+                begin(Box::pin(future.map(move |result: R| {
                     let mesh = state_for_answer.mesh();
                     let here = mesh.id;
                     let deliver = move |state: &Rc<S>| {
@@ -189,7 +190,7 @@ impl<S: HasMesh> Mesh<S> {
                     };
                     mesh.inboxes[home.0].push(here, Box::new(deliver));
                     drop(working);
-                });
+                })));
             }),
         );
         // For the guard: somebody here waits, or is ready to go on, until the answer is taken.
@@ -315,14 +316,9 @@ impl<S: HasMesh> Mesh<S> {
 }
 
 /// Polls once, here and now; finishes in a task of its own if that was not enough.
-fn begin<Fut: Future + 'static>(future: Fut, done: impl FnOnce(Fut::Output) + 'static) {
-    let mut future = Box::pin(future);
-    match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => done(output),
-        Poll::Pending => crate::spawn(async move {
-            let output = pin!(future).await;
-            done(output);
-        }),
+fn begin(mut future: LocalBoxFuture<'static, ()>) {
+    if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+        crate::spawn_boxed(future);
     }
 }
 

@@ -1,15 +1,38 @@
 //! Spawning, sleeping and timeouts on the current shard's executor.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
+
+use futures::future::{LocalBoxFuture, maybe_done};
 
 use crate::reactor::timer::Timer;
 use crate::reactor::turns;
 
 /// Starts a task on this thread's executor; it runs until its first wait at once, and to its end without anybody awaiting it.
 pub fn spawn<F: Future<Output = ()> + 'static>(future: F) {
+    spawn_boxed(Box::pin(future));
+}
+
+/// As [`spawn`]. With one type of future, the task machinery is compiled once.
+pub fn spawn_boxed(future: LocalBoxFuture<'static, ()>) {
     turns::current().spawn(future).detach();
+}
+
+/// Like `futures::future::join_all`, which costs 15 KB of code for each type of future. This one allocates each future instead.
+pub fn join_all<'a, F: Future + 'a>(
+    futures: impl IntoIterator<Item = F>,
+) -> LocalBoxFuture<'a, Vec<F::Output>> {
+    let mut all: Vec<_> = futures.into_iter().map(|future| Box::pin(maybe_done(future))).collect();
+    Box::pin(async move {
+        complete(all.iter_mut().map(|one| one.as_mut() as _).collect()).await;
+        all.iter_mut().map(|one| one.as_mut().take_output().expect("all are complete")).collect()
+    })
+}
+
+fn complete<'a>(all: Vec<Pin<&'a mut (dyn Future<Output = ()> + 'a)>>) -> LocalBoxFuture<'a, Vec<()>> {
+    Box::pin(futures::future::join_all(all))
 }
 
 /// As [`spawn`], but the task can be awaited, and dropping it cancels it.

@@ -8,6 +8,9 @@
 //! - `api`: the request handlers;
 //! - `zookeeper`: ZooKeeper client connections;
 //! - `hosts`: the shard's implementations of the engine's host traits, its startup and its shutdown.
+//!
+//! Functions that other crates await return boxed futures. An `async fn` is compiled into the crate that awaits it, with all of the
+//! engine that it calls.
 
 pub mod access;
 pub mod api;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use broker_runtime::join_all;
 use broker_transport::cluster::Purpose;
 use coord::health::Exclusion;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
-use futures::future::join_all;
 
 use super::config::millis;
 use super::host::ControllerHost;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use broker_runtime::join_all;
 use coord::CoordError;
 use coord::metadata::MetadataRecord;
 use coord::metadata::decide::FORMAT_VERSION;
-use futures::future::join_all;
 use storage::data_dir::FormatVersion;
 
 use super::ControllerError;

@@ -6,12 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_config::identity::Identity;
+use broker_runtime::join_all;
 use broker_transport::cluster::{BACKOFF_MAX, LinkError, Verdict};
 use coord::metadata::DecideContext;
 use coord::names::CLUSTER_METADATA_TOPIC;
 use coord::recovery::RECOVERED_ID;
 use coord::types::BrokerId;
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, select};
 use protocol::ErrorCode;
 use protocol::messages::describe_quorum::{PartitionQuery, TopicQuery};
 use protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest};

@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
+use broker_runtime::join_all;
 use coord::transaction::Producer;
 use coord::transaction::state::EPOCH_PER_TRANSACTION;
-use futures::future::{Either, join_all, ready};
+use futures::future::{Either, ready};
 use protocol::ErrorCode;
 use protocol::records::BatchView;
 use protocol::wire::Few;

@@ -8,12 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime as runtime;
+use broker_runtime::join_all;
 use broker_runtime::metrics::Samples;
 use broker_runtime::placement::ShardId;
 use coord::group::GroupCoordinator;
 use coord::group::share::state::ShareState;
 use coord::types::BrokerId;
-use futures::future::{join, join_all};
+use futures::future::join;
 use protocol::ErrorCode;
 use protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
+use broker_runtime::join_all;
 use broker_server::client_metrics::InstanceReport;
 use broker_server::shard::peers;
 use coord::config::client_metrics::CLIENT_METRICS_CONFIGS;
 use coord::types::BrokerId;
-use futures::future::join_all;
 use kafka_client::{ConfigChange, ConfigOperation, ConfigResource, ResourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

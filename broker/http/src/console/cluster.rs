@@ -6,10 +6,11 @@ use std::time::Duration;
 use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::metrics::history::Point;
+use broker_runtime::join_all;
 use broker_server::shard::peers;
 use coord::health::{Member, Observation, Problem};
 use coord::types::BrokerId;
-use futures::future::{join, join_all};
+use futures::future::join;
 use serde_json::json;
 use tokio::time::timeout;
 

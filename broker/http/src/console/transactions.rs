@@ -5,7 +5,7 @@ pub(crate) mod hanging;
 use std::collections::BTreeMap;
 
 use broker_runtime::clock::wall_clock_ms;
-use futures::future::join_all;
+use broker_runtime::join_all;
 use kafka_client::TransactionDescription;
 use serde_json::{Value, json};
 

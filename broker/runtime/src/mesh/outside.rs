@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::sync::oneshot;
 
 use super::{HasMesh, Inbox, MeshSeed, begin, to_each};
@@ -47,11 +48,11 @@ impl<S: HasMesh> Outside<S> {
             Box::new(move |state: &Rc<S>| {
                 // For the guard: work on this shard until the answer is on its way.
                 let working = state.mesh().pulse().begin();
-                begin(f(state), move |result: R| {
+                begin(Box::pin(f(state).map(move |result: R| {
                     // The caller may have given up; nobody misses the answer then.
                     let _ = answer.send(result);
                     drop(working);
-                });
+                })));
             }),
         );
         async move {

@@ -14,7 +14,7 @@ use crate::shard::{Shard, live};
 
 impl Shard {
     /// Brings the shard to the point where clients can be let in: opens its logs, and on shard 0 the metadata. The mesh is running.
-    pub async fn start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
+    pub(super) async fn start(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
         let disk = broker_runtime::disk::open(
             self.broker.data_dirs.path(self.directory()),
             self.broker.shard_free_buffer_bytes(),
@@ -38,7 +38,7 @@ impl Shard {
     }
 
     /// Makes everything durable and marks the data clean; no client is connected any more, but other shards may still call.
-    pub async fn shutdown(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
+    pub(super) async fn shutdown(self: &Rc<Self>) -> Result<(), broker_engine::node::Error> {
         self.is_closing.set(true);
         self.tell_coordinators(Change::Closing);
         let closed = self.store().shutdown().await;

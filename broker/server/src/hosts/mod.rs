@@ -1,7 +1,7 @@
 //! Connects a shard to the engine.
 //!
 //! - `data`, `replication`, `groups`, `transactions`, `znodes`, `metadata`: the host traits, implemented for the shard;
-//! - `lifecycle`: startup and shutdown;
+//! - `task`: the order of a shard's startup and shutdown; `lifecycle`: opening and closing its logs;
 //! - `metrics`: collects the metrics of all its parts.
 
 mod data;
@@ -12,5 +12,6 @@ mod metrics;
 mod remote;
 pub mod replication;
 mod share;
+pub mod task;
 mod transactions;
 mod znodes;

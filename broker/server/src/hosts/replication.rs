@@ -17,14 +17,14 @@ use broker_engine::replication::{
     Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
 };
 use broker_runtime::placement::ShardId;
-use broker_runtime::{self as runtime, clock};
+use broker_runtime::{self as runtime, clock, join_all};
 use broker_transport::cluster::{Backoff, Link, Purpose};
 use coord::config::throttle::{is_follower_throttled, is_leader_throttled};
 use coord::planted::Planted;
 use coord::replica::{AlterPartition, ReplicaConfig, Role};
 use coord::types::BrokerId;
 use futures::FutureExt;
-use futures::future::{LocalBoxFuture, join_all};
+use futures::future::LocalBoxFuture;
 use storage::disk::DirectDisk;
 use storage::{MonotonicMs, TopicIdPartition, WallClockMs};
 
@@ -55,7 +55,7 @@ impl Host for Shard {
     }
 
     fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
-        runtime::spawn(task);
+        runtime::spawn_boxed(task);
     }
 
     fn throttled(&self, id: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {

@@ -22,6 +22,7 @@ use broker_engine::metrics::history::Point;
 use broker_transport::cluster::LinkError;
 use bytes::{Buf, Bytes};
 use coord::types::BrokerId;
+use futures::future::LocalBoxFuture;
 
 use crate::security::Session;
 use crate::shard::Shard;
@@ -39,26 +40,37 @@ pub(crate) const ANSWERED: u8 = 0;
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Has another node answer it.
-pub async fn answer_there(
-    shard: &Rc<Shard>,
+pub fn answer_there<'a>(
+    shard: &'a Rc<Shard>,
     node: BrokerId,
-    session: &Session,
+    session: &'a Session,
     frame: Bytes,
-) -> Result<Vec<Bytes>, String> {
-    let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
-    let answer = ask(shard, node, kind, &session.added_to(&frame)).await??;
-    Ok(vec![answer])
+) -> LocalBoxFuture<'a, Result<Vec<Bytes>, String>> {
+    Box::pin(async move {
+        let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
+        let answer = ask(shard, node, kind, &session.added_to(&frame)).await??;
+        Ok(vec![answer])
+    })
 }
 
 /// What another node has done in the last minutes.
-pub async fn history_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Vec<Point>, String> {
-    let answer = ask(shard, node, HISTORY, &[]).await??;
-    serde_json::from_slice(&answer).map_err(|error| error.to_string())
+pub fn history_of<'a>(
+    shard: &'a Rc<Shard>,
+    node: BrokerId,
+) -> LocalBoxFuture<'a, Result<Vec<Point>, String>> {
+    Box::pin(async move {
+        let answer = ask(shard, node, HISTORY, &[]).await??;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    })
 }
 
 /// The report on the client instances that push to another node.
-pub async fn client_metrics_of(shard: &Rc<Shard>, node: BrokerId, id: &str) -> Result<Bytes, String> {
-    ask(shard, node, CLIENT_METRICS, id.as_bytes()).await?
+pub fn client_metrics_of<'a>(
+    shard: &'a Rc<Shard>,
+    node: BrokerId,
+    id: &'a str,
+) -> LocalBoxFuture<'a, Result<Bytes, String>> {
+    Box::pin(async move { ask(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
 }
 
 /// The outer error is a failure of the link, the inner one the node's refusal.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use broker_engine::znodes::front::Sink;
 use broker_engine::znodes::home::Incoming;
 use broker_runtime as runtime;
+use futures::future::LocalBoxFuture;
 use protocol::zookeeper::{ConnectRequest, LENGTH_BYTES, Request, Writer};
 use storage::WakeSignal;
 
@@ -45,52 +46,54 @@ impl Requests {
 
 /// Makes the requests in the name of an operator at this address; an answer for each, with its header. None if the tree cannot be reached. With `creates` it is made if
 /// there is none yet.
-pub async fn ask(
-    shard: &Rc<Shard>,
+pub fn ask<'a>(
+    shard: &'a Rc<Shard>,
     peer: SocketAddr,
     mut requests: Requests,
     creates: bool,
-) -> Option<Vec<Vec<u8>>> {
-    if !creates {
-        locate::place(shard)?;
-    }
-    let upstream = Upstream::connect(shard, PATIENCE).await?;
-    let heard = Rc::new(Heard::default());
-    let id = shard.znodes.fronts.next_id(shard.id);
-    let hearing = Rc::clone(&heard);
-    let take = move |delivery: coord::znode::Delivery| {
-        hearing.bytes.borrow_mut().extend(delivery.bytes);
-        hearing.is_over.set(hearing.is_over.get() || delivery.is_end);
-        hearing.more.wake();
-    };
-    shard.znodes.fronts.open(id, Sink::Relay(Rc::new(take)));
-    upstream.tell(shard, id, Incoming::Connected(peer, None));
-    let expected = requests.count as usize;
-    requests.add(&Request::Close);
-    let new = ConnectRequest {
-        last_zxid_seen: 0,
-        timeout_ms: i32::try_from(PATIENCE.as_millis()).unwrap_or(i32::MAX),
-        session_id: 0,
-        password: &[],
-        read_only: None,
-    };
-    let mut frames = Writer::frame();
-    new.write(&mut frames);
-    let mut frames = frames.into_frame();
-    frames.extend(requests.frames);
-    upstream.tell(shard, id, Incoming::Frames(frames.into()));
-    let over = async {
-        while !heard.is_over.get() {
-            heard.more.wait().await;
+) -> LocalBoxFuture<'a, Option<Vec<Vec<u8>>>> {
+    Box::pin(async move {
+        if !creates {
+            locate::place(shard)?;
         }
-    };
-    let is_over = runtime::timeout(PATIENCE, over).await.is_some();
-    upstream.tell(shard, id, Incoming::Gone);
-    shard.znodes.fronts.close(id);
-    let bytes = heard.bytes.take();
-    // The first one opens the session, and the last one ends it.
-    let answers: Vec<Vec<u8>> = split(&bytes).skip(1).take(expected).map(<[u8]>::to_vec).collect();
-    (is_over && answers.len() == expected).then_some(answers)
+        let upstream = Upstream::connect(shard, PATIENCE).await?;
+        let heard = Rc::new(Heard::default());
+        let id = shard.znodes.fronts.next_id(shard.id);
+        let hearing = Rc::clone(&heard);
+        let take = move |delivery: coord::znode::Delivery| {
+            hearing.bytes.borrow_mut().extend(delivery.bytes);
+            hearing.is_over.set(hearing.is_over.get() || delivery.is_end);
+            hearing.more.wake();
+        };
+        shard.znodes.fronts.open(id, Sink::Relay(Rc::new(take)));
+        upstream.tell(shard, id, Incoming::Connected(peer, None));
+        let expected = requests.count as usize;
+        requests.add(&Request::Close);
+        let new = ConnectRequest {
+            last_zxid_seen: 0,
+            timeout_ms: i32::try_from(PATIENCE.as_millis()).unwrap_or(i32::MAX),
+            session_id: 0,
+            password: &[],
+            read_only: None,
+        };
+        let mut frames = Writer::frame();
+        new.write(&mut frames);
+        let mut frames = frames.into_frame();
+        frames.extend(requests.frames);
+        upstream.tell(shard, id, Incoming::Frames(frames.into()));
+        let over = async {
+            while !heard.is_over.get() {
+                heard.more.wait().await;
+            }
+        };
+        let is_over = runtime::timeout(PATIENCE, over).await.is_some();
+        upstream.tell(shard, id, Incoming::Gone);
+        shard.znodes.fronts.close(id);
+        let bytes = heard.bytes.take();
+        // The first one opens the session, and the last one ends it.
+        let answers: Vec<Vec<u8>> = split(&bytes).skip(1).take(expected).map(<[u8]>::to_vec).collect();
+        (is_over && answers.len() == expected).then_some(answers)
+    })
 }
 
 fn split(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {

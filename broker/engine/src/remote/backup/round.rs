@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use broker_runtime::join_all;
 use bytes::Bytes;
 use coord::metadata::decide::{Decision, tier_all_topics};
 use coord::metadata::{Backup, MetadataImage, MetadataRecord, encode_entry};
@@ -13,7 +14,6 @@ use coord::names::TRANSACTION_STATE_TOPIC;
 use coord::planted::PlantedBug;
 use coord::remote::{Leadership, PackOrder, Report, Step};
 use coord::types::BrokerId;
-use futures::future::join_all;
 use storage::TopicIdPartition;
 use storage::remote::{Archive, PackId, Point, PointId, Points};
 

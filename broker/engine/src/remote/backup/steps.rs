@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
 use bytes::Bytes;
 use coord::remote::{Report, Step};
 use coord::types::BrokerId;
 use futures::FutureExt;
-use futures::future::{LocalBoxFuture, Shared, join_all};
+use futures::future::{LocalBoxFuture, Shared};
 use protocol::messages::{BackupStepRequest, BackupStepResponse};
 use storage::remote::codec::Document;
 

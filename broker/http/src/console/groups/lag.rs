@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use broker_runtime::join_all;
+use futures::future::join;
 use futures::{StreamExt, stream};
 use kafka_client::{CommittedOffsets, GroupDescription, GroupListing, LogRange, TopicPartition};
 

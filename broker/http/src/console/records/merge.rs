@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use broker_runtime::join_all;
 use coord::metadata::TopicImage;
-use futures::future::join_all;
 
 use super::fetch::{Keep, Piece, Reader, Wanted};
 use super::filter::Filter;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use broker_runtime::join_all;
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
-use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use broker_engine::data::copy::{self, CopyOutcome, PartitionCopy};
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
 use broker_engine::rejections::AppendFailure;
+use broker_runtime::join_all;
 use coord::config::MIGRATION_SOURCE;
 use coord::security::Operation;
 use coord::security::quotas::QuotaKey;
-use futures::future::{Either, join_all, ready};
+use futures::future::{Either, ready};
 use protocol::ErrorCode;
 use protocol::messages::copy_records::{
     CopyPartition, CopyPartitionResult, CopyRecordsRequest, CopyRecordsResponse, CopyTopicResult,

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use broker_engine::data::partitions::{self, LedPartition, TopicName};
 use broker_engine::replication::{CommitOutcome, Host, log_start};
+use broker_runtime::join_all;
 use coord::security::Operation;
-use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,

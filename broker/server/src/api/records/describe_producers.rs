@@ -6,9 +6,9 @@ use std::borrow::Cow;
 
 use broker_engine::data::partitions::{self, HeldPartition, TopicName};
 use broker_engine::logs::ShardLog;
+use broker_runtime::join_all;
 use coord::security::{Operation, ResourceType};
 use coord::{CoordError, names};
-use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,

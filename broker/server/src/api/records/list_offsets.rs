@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use broker_engine::data::partitions::{self, HeldPartition, TopicName, check_leader_epoch};
 use broker_engine::data::read::Isolation;
+use broker_runtime::join_all;
 use coord::security::Operation;
-use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,

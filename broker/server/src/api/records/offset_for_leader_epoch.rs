@@ -3,8 +3,8 @@
 //! Source: `KafkaApis.handleOffsetForLeaderEpochRequest`, `LeaderEpochFileCache.endOffsetFor`.
 
 use broker_engine::data::partitions::{self, LedPartition, TopicName, check_leader_epoch};
+use broker_runtime::join_all;
 use coord::security::Operation;
-use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use broker_engine::node::share_sessions::{CLOSE, Holder, Session, SessionKey};
 use broker_engine::share::acknowledge;
+use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
 use coord::config::group::GroupOverrides;
 use coord::security::Operation;
 use coord::share::Acknowledgements;
-use futures::future::{join_all, select};
+use futures::future::select;
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
 use uuid::Uuid;
