@@ -15,7 +15,7 @@
 //! | [`data_dir`] | lock and format of the data directory |
 //! | [`wake`] | waiting within an executor |
 //! | [`remote`] | tiered storage: the objects in a bucket, and reading them |
-//! | [`planted`] | rules that tests of the tests can leave out |
+//! | [`planted`], [`sweep`] | for the tests of all crates: rules that they can leave out, and how many seeds they try |
 
 mod aborted;
 pub mod clock;
@@ -30,6 +30,7 @@ mod read_outcome;
 pub mod record_log;
 pub mod remote;
 pub mod store;
+pub mod sweep;
 pub mod types;
 pub mod wake;
 

@@ -335,7 +335,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::{Guard, spawn_executor};
+    use crate::{Guard, join_all, spawn_executor};
 
     struct State {
         mesh: Mesh<State>,

@@ -591,7 +591,7 @@ fn append_either_way(
 
 #[test]
 fn a_log_knows_of_transactions_what_a_walk_over_it_tells() {
-    let seeds = std::env::var("TRANSACTION_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(60);
+    let seeds = storage::sweep::seeds(0..60).end;
     for seed in 0..seeds {
         let (disk, mut random, mut model) = (SimDisk::new(seed), Random(seed), Model::default());
         let spec = replicated(small_segments());

@@ -902,7 +902,7 @@ fn readers_who_wait_at_a_follower_hear_of_what_is_committed_and_of_another_leade
 
 #[test]
 fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
-    let seeds = std::env::var("REPLICATION_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(40u64);
+    let seeds = storage::sweep::seeds(0..40).end;
     let mut acknowledged = 0;
     for seed in 0..seeds {
         let mut random = Random(seed);

@@ -25,6 +25,8 @@ pub fn broker_command(dir: &Path) -> Command {
     let mut cores = broker_runtime::cores::allowed().expect("the affinity mask is readable");
     cores.truncate(SHARDS_MAX);
     command.env("BROKER_CORES", cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
+    // By default a start writes 128 MiB of zeros for each shard, and a new group waits for 3 s. Flags override these.
+    command.envs([("BROKER_JOURNAL_FILE_BYTES", "4MiB"), ("BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")]);
     command.stdout(Stdio::null());
     command
 }

@@ -253,7 +253,7 @@ fn a_controller_that_has_yet_to_write_a_snapshot_does_not_stand_for_election() {
 
 #[test]
 fn random_schedules_never_break_agreement_and_settle_once_faults_end() {
-    let seeds = std::env::var("QUORUM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150u64);
+    let seeds = storage::sweep::seeds(0..150).end;
     let (mut elections, mut committed) = (0, 0);
     for seed in 0..seeds {
         let cluster = schedule::run(seed);

@@ -31,7 +31,7 @@ fn fail(seed: u64, planted: Planted, problem: &str) -> ! {
 
 #[test]
 fn no_schedule_breaks_an_invariant_and_everything_settles_once_faults_end() {
-    let seeds = std::env::var("REPLICA_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(2_000u64);
+    let seeds = storage::sweep::seeds(0..2_000).end;
     let mut totals = BTreeMap::new();
     for seed in 0..seeds {
         let (outcome, _) = run(seed, Planted::default(), false);

@@ -88,7 +88,5 @@ protocol::for_each_message!(attacks);
 
 #[test]
 fn the_allocation_counter_counts() {
-    let before = ALLOCATED.get();
-    drop(std::hint::black_box(vec![0u8; 12345]));
-    assert!(ALLOCATED.get() - before >= 12345);
+    assert!(peak_of(|| drop(std::hint::black_box(vec![0u8; 12345]))).1 >= 12345);
 }

@@ -173,8 +173,8 @@ impl Rewrite {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::remote::codec::Document;
-    use crate::remote::*;
     use crate::{LeaderEpoch, ProducerId};
 
     #[test]

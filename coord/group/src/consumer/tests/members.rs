@@ -346,7 +346,7 @@ fn a_group_is_described_with_its_members_and_their_partitions() {
 #[test]
 fn a_group_may_have_its_own_session_time_out_and_heartbeat_interval() {
     let mut shell = shell(1);
-    let own = super::super::GroupOverrides {
+    let own = coord_base::config::group::GroupOverrides {
         consumer_session_timeout_ms: Some(50_000),
         consumer_heartbeat_interval_ms: Some(7_000),
         ..Default::default()

@@ -1,7 +1,8 @@
 //! Members that subscribe with regular expressions.
 
-use coord_base::security::acl::tests::entry as acl;
-use coord_base::security::{Acls, Asker, Principal, Rights, Rules};
+use coord_base::security::{
+    AclBinding, Acls, Asker, Operation, PatternType, Permission, Principal, ResourceType, Rights, Rules,
+};
 
 use super::*;
 
@@ -158,9 +159,22 @@ fn what_a_regular_expression_stood_for_survives_a_crash() {
 fn topics_that_the_member_may_not_describe_are_left_out_and_a_crash_does_not_bring_them() {
     let mut shell = shell();
     let (rules, member, mut acls) = (Rules::default(), Principal::user("p"), Acls::default());
-    acls.add(acl("ALLOW READ TOPIC LITERAL foo-1"));
-    acls.add(acl("ALLOW ALL TOPIC PREFIXED foo-"));
-    acls.add(acl("DENY DESCRIBE TOPIC LITERAL foo-2"));
+    for (permission, operation, pattern_type, name) in [
+        (Permission::Allow, Operation::Read, PatternType::Literal, "foo-1"),
+        (Permission::Allow, Operation::All, PatternType::Prefixed, "foo-"),
+        (Permission::Deny, Operation::Describe, PatternType::Literal, "foo-2"),
+    ] {
+        let (resource_name, principal, host) = (name.to_owned(), "User:p".to_owned(), "*".to_owned());
+        acls.add(AclBinding {
+            resource_type: ResourceType::Topic,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission,
+        });
+    }
     let asker = Asker { principal: &member, host: [127, 0, 0, 1].into() };
     let context =
         RequestContext { rights: Some(Rights { acls: &acls, rules: &rules, asker }), ..shell.context(1) };

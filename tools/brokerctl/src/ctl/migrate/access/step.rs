@@ -116,7 +116,7 @@ impl Step<'_, '_> {
         let before: Acls = self.migration.new.acls(&AclFilter::default())?.into_iter().collect();
         transfer.target.clone_from(&before);
         let outcome = transfer.run(&mut |acls| match self.is_dry_run {
-            true => as_response(acls.iter().try_for_each(AclBinding::check)),
+            true => as_response(acls.iter().try_for_each(coord::security::acl::check)),
             false => self.migration.new.add_acls(acls),
         });
         let (copied, placeholders): (Vec<_>, Vec<_>) =
