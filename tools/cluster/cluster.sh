@@ -18,7 +18,9 @@ memory=${MEMORY:-512M}
 # With two nodes both would have to be up for two replicas: one is enough then.
 replicas=$((nodes < 3 ? nodes : 3))
 in_sync=$((replicas > 2 ? 2 : 1))
-broker=${BROKER:-$(command -v broker || echo "$(dirname "$0")/../../target/release/broker")}
+built=$(dirname "$0")/../../target/release/broker
+[[ -x $built ]] || built=$(dirname "$0")/../../target/debug/broker
+broker=${BROKER:-$(command -v broker || echo "$built")}
 
 usage() {
     sed -n '2,12s/^# \{0,1\}//p' "$0"

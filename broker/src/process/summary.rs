@@ -29,6 +29,10 @@ pub(super) fn summary(info: &BrokerInfo) -> String {
         Durability::Sync => "sync (acknowledged records survive a power failure)",
         Durability::Write => "write (a power failure can lose acknowledged records)",
     };
+    let build = match cfg!(debug_assertions) {
+        true => "\x20 build       development; for production, use: cargo run --release --bin broker\n",
+        false => "",
+    };
     format!(
         "broker {version} is ready (node {node})\n\
          {clients}\
@@ -39,6 +43,7 @@ pub(super) fn summary(info: &BrokerInfo) -> String {
          \x20 cores       {cores}\n\
          \x20 memory      {memory} MiB\n\
          \x20 durability  {durability}\n\
+         {build}\
          \n{ports}\n\
          Press Ctrl-C to stop.\n",
         version = env!("CARGO_PKG_VERSION"),

@@ -25,6 +25,7 @@ impl Gen {
     }
 
     /// Like `new`, but no struct gets unknown tagged fields: they cannot move to a version without tags.
+    #[allow(dead_code, reason = "only the oracle uses it")]
     pub fn without_unknown_tags(seed: u64) -> Self {
         Gen { unknown_tags: false, ..Gen::new(seed) }
     }

@@ -20,7 +20,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// Fails if there is no first token.
-#[expect(clippy::disallowed_methods, reason = "tools are not simulated")]
 pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
     if all.get(&[TOKEN_URL]).is_none()
         && let Some(login) = UnsecuredLogin::of(&module)?

@@ -18,7 +18,7 @@ use crate::shard::Shard;
 const LOGGER: &str = "broker::security::tls";
 
 /// How often the files are looked at.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The files as they were last read, whether or not they were valid.
 struct Watched {

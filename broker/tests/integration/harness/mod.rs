@@ -193,9 +193,12 @@ impl Drop for RunningBroker {
 #[track_caller]
 pub fn wait_until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
+    // Many conditions run brokerctl, which would take the brokers' CPU time at a fixed short interval.
+    let mut interval = Duration::from_millis(5);
     while !holds() {
         assert!(Instant::now() < deadline, "what the test waits for has not happened");
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(interval);
+        interval = (interval * 3 / 2).min(Duration::from_millis(100));
     }
 }
 
