@@ -92,7 +92,7 @@ impl Cluster {
 
 #[test]
 fn the_shards_of_every_broker_differ_by_at_most_one_replica_of_a_topic() {
-    for seed in 0..300 {
+    for seed in storage::sweep::seeds(0..300) {
         let mut random = seed;
         let mut below = |bound: usize| next(&mut random) as usize % bound;
         let sizes = [1, 2, 3, 8, 12, 64, 200];

@@ -292,7 +292,7 @@ fn what_is_read_while_the_log_is_cut_is_not_served_later() {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
     let specs = [spec(0, &config), spec(1, &config)];
     let settings = StoreConfig { read_ahead_bytes: 4 << 20, ..small_store_config(0, 1) };
-    for seed in 0..80 {
+    for seed in storage::sweep::seeds(0..80) {
         let disk = SimDisk::new(seed);
         let (mut run, log) = Run::open_cold(&disk, &settings, &specs, 30);
         let read = async {

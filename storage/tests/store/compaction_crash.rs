@@ -125,7 +125,7 @@ fn recovery_of_an_interrupted_exchange_may_be_interrupted_too() {
 /// Lives of random work and random ends.
 #[test]
 fn random_lives_of_compaction_lose_nothing() {
-    for seed in 0..40u64 {
+    for seed in storage::sweep::seeds(0..40) {
         let mut random = Random(seed);
         let (mut disk, mut model) = (SimDisk::new(seed), Keyed::default());
         let (mut now_ms, mut acknowledged) = (NOW, Offset(0));

@@ -46,7 +46,7 @@ async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, rando
 
 #[test]
 fn readers_see_every_latest_record_whatever_is_exchanged_under_them() {
-    for seed in 0..12 {
+    for seed in storage::sweep::seeds(0..12) {
         let disk = SimDisk::new(seed);
         let mut config = compacted();
         // A reader that began before a tombstone's horizon must be told of the deletion.

@@ -162,7 +162,7 @@ fn deliver(bytes: &[u8], mut told: Vec<AbortedTransaction>, from: Offset, delive
 #[test]
 fn readers_of_committed_records_build_the_same_state_whatever_was_compacted() {
     let (mut passes, mut removed) = (0, 0);
-    for seed in 0..25 {
+    for seed in storage::sweep::seeds(0..25) {
         let (mut disk, mut random, mut model) = (SimDisk::new(seed), Random(seed), Model::default());
         let mut run = open_compacted(&disk, compacted());
         let mut now = NOW;

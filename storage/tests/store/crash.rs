@@ -246,7 +246,7 @@ fn nothing_is_lost_between_partial_rounds_wherever_the_power_fails() {
     for at in 1..=lives_with(partial_rounds_config, 1, |_| None, 1, Survival::AnySubset) {
         lives_with(partial_rounds_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
     }
-    for seed in 500..530 {
+    for seed in storage::sweep::seeds(500..530) {
         let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
         lives_with(partial_rounds_config, seed, crash_at, 6, Survival::AnySubset);
     }
@@ -278,7 +278,7 @@ fn mixed_config() -> StoreConfig {
 
 #[test]
 fn random_lives_of_logs_that_are_synced_together_lose_nothing() {
-    for seed in 300..360 {
+    for seed in storage::sweep::seeds(300..360) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 700);
         let config = if seed % 2 == 0 { together_config } else { mixed_config };
@@ -311,7 +311,7 @@ fn no_large_batch_is_lost_when_recovery_itself_is_interrupted() {
 #[test]
 fn random_lives_lose_no_large_batch() {
     // The last two have found bugs: a segment behind one whose end was not looked at, a log start that moved during a flush.
-    for seed in (200..230).chain([232, 579]) {
+    for seed in storage::sweep::seeds(200..230).chain([232, 579]) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 700);
         lives_with(direct_config, seed, crash_at, 6, survival);
@@ -339,7 +339,7 @@ fn no_batch_of_a_busy_log_is_lost_wherever_the_power_fails() {
 
 #[test]
 fn random_lives_lose_no_batch_of_a_busy_log() {
-    for seed in 400..460 {
+    for seed in storage::sweep::seeds(400..460) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(20 + (seed * 7919 + life * 104_729) % 700);
         lives_with(bypass_config, seed, crash_at, 6, survival);
@@ -350,7 +350,7 @@ fn random_lives_lose_no_batch_of_a_busy_log() {
 fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
     let specs = specs();
     let mut recycled = 0;
-    for seed in 0..60 {
+    for seed in storage::sweep::seeds(0..60) {
         let config = [direct_config, mixed_config, together_config, bypass_config][seed as usize % 4]();
         let config = StoreConfig { recycle_from_bytes: 0, ..config };
         let (mut disk, mut random) = (SimDisk::new(seed), Random(seed));
@@ -375,7 +375,7 @@ fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
 
 #[test]
 fn random_lives_lose_nothing() {
-    for seed in 100..130 {
+    for seed in storage::sweep::seeds(100..130) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         lives(seed, |life| Some(40 + (seed * 7919 + life * 104_729) % 700), 6, survival);
     }

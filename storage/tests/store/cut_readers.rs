@@ -52,14 +52,14 @@ fn read_beside_cut(seed: u64, from: Offset, value_bytes: usize, again_from: Offs
 
 #[test]
 fn what_is_read_beside_a_cut_is_not_read_ahead_for_those_who_come_later() {
-    for seed in 0..150 {
+    for seed in storage::sweep::seeds(0..150) {
         read_beside_cut(seed, Offset(10), 2000, CUT);
     }
 }
 
 #[test]
 fn a_reader_whose_records_are_cut_off_does_not_say_where_the_next_ones_lie() {
-    for seed in 0..150 {
+    for seed in storage::sweep::seeds(0..150) {
         // It would have got three batches.
         read_beside_cut(seed, Offset(18), 1500, Offset(21));
     }
@@ -68,7 +68,7 @@ fn a_reader_whose_records_are_cut_off_does_not_say_where_the_next_ones_lie() {
 #[test]
 fn a_log_that_begins_anew_under_a_reader_is_not_written_to_its_old_file() {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
-    for seed in 0..60 {
+    for seed in storage::sweep::seeds(0..60) {
         let disk = SimDisk::new(seed);
         let specs = [spec(0, &config)];
         let mut store_config = small_store_config(0, 1);
@@ -129,7 +129,7 @@ fn keyed_batch(key: u64, value: u8) -> Vec<u8> {
 
 #[test]
 fn what_compaction_has_made_of_cut_off_records_does_not_replace_those_that_came_after_them() {
-    for seed in 0..60 {
+    for seed in storage::sweep::seeds(0..60) {
         let disk = SimDisk::new(seed);
         let mut run = open_compacted(&disk, compacted());
         let log = only_log(&run);

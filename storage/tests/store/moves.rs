@@ -134,7 +134,7 @@ fn there_and_back(disk: &SimDisk, known: &mut Known) -> Outcome<()> {
 fn a_crash_at_any_write_of_a_move_loses_neither_records_nor_producer_state() {
     let whole = SimDisk::new(1);
     there_and_back(&whole, &mut Known::default()).unwrap();
-    for operation in 0..=whole.operations() {
+    for operation in (0..=whole.operations()).step_by(storage::sweep::stride()) {
         for survival in [Survival::Nothing, Survival::Everything, Survival::AnySubset] {
             let (disk, mut known) = (SimDisk::new(1), Known::default());
             disk.crash_at(operation);

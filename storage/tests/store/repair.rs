@@ -180,7 +180,7 @@ fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
     let paths = segments(&damaged);
     damaged.corrupt(&paths[1], 5000, 1);
     remove(&damaged, paths.last().unwrap());
-    for operations in 1.. {
+    for operations in (1..).step_by(storage::sweep::stride()) {
         let disk = damaged.crash(Survival::Everything, 1);
         let (mut run, log) = open(&disk);
         scrub(&mut run, &log);
@@ -406,7 +406,7 @@ fn a_start_that_fails_at_any_point_does_not_hide_a_lost_journal() {
         .iter()
         .filter(|path| path.to_string_lossy().ends_with("journal"))
         .for_each(|path| remove(&lost, path));
-    for operations in 0.. {
+    for operations in (0..).step_by(storage::sweep::stride()) {
         let disk = lost.crash(Survival::Everything, 1);
         disk.fail_after(SimOp::Meta, operations);
         let has_started = Run::open(&disk, small_store_config(0, 1), wanted()).is_ok();
@@ -651,7 +651,7 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
 #[test]
 fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap() {
     let mut restored = 0;
-    for operations in 1.. {
+    for operations in (1..).step_by(storage::sweep::stride()) {
         let disk = SimDisk::new(1);
         let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
         let log = run.pool.run_until(run.store.create_partition(wanted().remove(0))).unwrap();

@@ -536,7 +536,7 @@ fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
 
 #[test]
 fn random_lives_of_a_follower_lose_nothing_and_bring_nothing_back() {
-    for seed in 300..354 {
+    for seed in storage::sweep::seeds(300..354) {
         let config = [journal_only, direct, bypassing][seed as usize / 3 % 3];
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 900);
@@ -572,7 +572,7 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
 #[test]
 fn a_copy_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
     let mut restored = 0;
-    for operations in 1.. {
+    for operations in (1..).step_by(storage::sweep::stride()) {
         let disk = SimDisk::new(1);
         let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
         let log = run.pool.run_until(run.store.create_partition(replicated(0))).unwrap();

@@ -179,7 +179,7 @@ fn an_idle_log_loses_its_reservation_and_a_busy_one_keeps_writing_directly() {
 
 #[test]
 fn a_crash_before_or_after_a_release_loses_no_record_and_leaves_no_reservation() {
-    for seed in 0..12 {
+    for seed in storage::sweep::seeds(0..12) {
         let mut shard = Shard::with_reservations(64 * MIB, config(), 3);
         if seed > 0 {
             shard.tick(60_000);

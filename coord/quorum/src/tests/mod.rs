@@ -105,7 +105,7 @@ fn a_read_is_confirmed_only_by_a_majority_and_writes_nothing() {
 
 #[test]
 fn a_leader_that_is_known_to_be_gone_is_replaced_within_a_few_ticks() {
-    for seed in 0..20 {
+    for seed in storage::sweep::seeds(0..20) {
         let mut cluster = Cluster::new(3, seed);
         let leader = cluster.elect();
         cluster.settle(5);
@@ -266,7 +266,7 @@ fn random_schedules_never_break_agreement_and_settle_once_faults_end() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 0..10 {
+    for seed in storage::sweep::seeds(0..10) {
         let (first, second) = (schedule::run(seed), schedule::run(seed));
         assert_eq!(first.leaders, second.leaders);
         assert_eq!(first.committed, second.committed);

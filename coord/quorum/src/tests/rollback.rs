@@ -63,7 +63,7 @@ impl Accident {
 
 #[test]
 fn nothing_is_lost_while_the_intact_voter_is_reachable() {
-    for seed in 0..SEEDS {
+    for seed in storage::sweep::seeds(0..SEEDS) {
         let Accident { mut cluster, mut random, intact, acknowledged, .. } = Accident::new(seed);
         if random.below(2) == 0 {
             cluster.crash(intact, 0);
@@ -83,7 +83,7 @@ fn nothing_is_lost_while_the_intact_voter_is_reachable() {
 #[test]
 fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
     let mut reported = 0;
-    for seed in 0..SEEDS {
+    for seed in storage::sweep::seeds(0..SEEDS) {
         let mut it = Accident::new(seed);
         let (intact, others) = (it.intact, it.others);
         it.cluster.crash(intact, 0);
@@ -115,7 +115,7 @@ fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
 #[test]
 fn a_frozen_leader_does_not_stop_a_majority_that_has_the_same_term() {
     let mut equal_terms = 0;
-    for seed in 0..SEEDS {
+    for seed in storage::sweep::seeds(0..SEEDS) {
         let mut it = Accident::new(seed);
         let (intact, others) = (it.intact, it.others);
         it.cluster.network.clear();

@@ -52,7 +52,7 @@ fn operations_of_a_whole_life(written_of_ten: u64) -> u64 {
 
 fn crash_everywhere(written_of_ten: u64) {
     let operations = operations_of_a_whole_life(written_of_ten);
-    for crash_at in 1..=operations {
+    for crash_at in (1..=operations).step_by(crate::sweep::stride()) {
         for survival in SURVIVALS {
             if let Err(promise) = crash_and_go_on(crash_at, survival, written_of_ten, |_| {}) {
                 panic!("crash at operation {crash_at} of {operations}, {survival:?}: {promise}");

@@ -453,7 +453,7 @@ fn with_oversized_files() -> JournalConfig {
 
 #[test]
 fn entries_in_oversized_files_are_recovered() {
-    for seed in 0..60 {
+    for seed in crate::sweep::seeds(0..60) {
         let (disk, model) = (SimDisk::new(seed), model());
         let shared = model.clone();
         let load =

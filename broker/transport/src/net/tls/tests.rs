@@ -52,7 +52,7 @@ impl Numbers {
 
 #[test]
 fn content_arrives_in_whatever_pieces() {
-    for seed in 0..60 {
+    for seed in storage::sweep::seeds(0..60) {
         let mut numbers = Numbers(seed);
         let (mut server, mut client) = agreed();
         let segments: Vec<Vec<u8>> =

@@ -153,7 +153,7 @@ fn run(seed: u64, planted: Planted) -> Result<(), &'static str> {
 
 #[test]
 fn no_task_has_two_owners_and_the_group_settles() {
-    for seed in 0..SEEDS {
+    for seed in storage::sweep::seeds(0..SEEDS) {
         assert_eq!(run(seed, Planted::default()), Ok(()), "seed {seed}");
     }
 }
