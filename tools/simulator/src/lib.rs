@@ -42,9 +42,6 @@ mod transactions;
 mod world;
 mod znodes;
 
-#[cfg(test)]
-mod tests;
-
 pub use oracle::Violation;
 pub use run::{Report, run};
 pub use settings::{Settings, Workload};

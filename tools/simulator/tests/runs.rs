@@ -1,6 +1,6 @@
 //! Runs are deterministic, cover their workloads, and find the planted bugs.
 
-use super::{Report, Settings, run};
+use simulator::{Report, Settings, Workload, run};
 
 const SEEDS: u64 = 60;
 
@@ -74,7 +74,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
 
 #[test]
 fn tiered_runs_replay_and_end_in_a_restore() {
-    let tiered = |seed| run(seed, Settings { workload: Some(super::Workload::Tiering), ..settings(seed) });
+    let tiered = |seed| run(seed, Settings { workload: Some(Workload::Tiering), ..settings(seed) });
     let reports: Vec<_> = (0..SEEDS / 4).map(tiered).collect();
     for report in &reports {
         assert_eq!(
@@ -93,7 +93,7 @@ fn tiered_runs_replay_and_end_in_a_restore() {
 /// About one run in 30 does, so a change of the schedules may move the first one far.
 #[test]
 fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
-    let workload = Some(super::Workload::Tiering);
+    let workload = Some(Workload::Tiering);
     let tiered = |seed| run(seed, Settings { workload, steps: Settings::default().steps, ..settings(seed) });
     let report = (0..500).map(tiered).find(|report| report.counts.get("snapshots started") > Some(&0));
     assert_eq!(report.map(|report| report.violation), Some(None));
@@ -103,7 +103,6 @@ mod planted {
     use coord::planted::PlantedBug;
 
     use super::*;
-    use crate::Workload;
 
     /// What `coord::replica`'s model finds with schedules that are made for them.
     ///
