@@ -276,6 +276,7 @@ fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_
     command.args(usual.get_args().map(|arg| if arg == "512M" { "64M".as_ref() } else { arg }));
     let core = broker_runtime::cores::allowed().expect("the affinity mask is readable")[0].to_string();
     command.args(["--set=socket_request_max_bytes=1048576", "--cores", &core]).stdout(Stdio::null());
+    command.stderr(Stdio::piped());
     let mut broker = RunningBroker::launch(&mut command, dir.path());
     broker.wait_until_ready();
     let mut client = Client::new(&broker);

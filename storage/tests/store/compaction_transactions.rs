@@ -162,7 +162,8 @@ fn deliver(bytes: &[u8], mut told: Vec<AbortedTransaction>, from: Offset, delive
 #[test]
 fn readers_of_committed_records_build_the_same_state_whatever_was_compacted() {
     let (mut passes, mut removed) = (0, 0);
-    for seed in storage::sweep::seeds(0..25) {
+    let seeds = storage::sweep::seeds(0..25).end;
+    for seed in 0..seeds {
         let (mut disk, mut random, mut model) = (SimDisk::new(seed), Random(seed), Model::default());
         let mut run = open_compacted(&disk, compacted());
         let mut now = NOW;
@@ -195,7 +196,7 @@ fn readers_of_committed_records_build_the_same_state_whatever_was_compacted() {
             model.check(&mut run, &log, &mut random, &format!("{context}, after a restart"));
         }
     }
-    assert!(passes > 100 && removed > 0, "{passes} passes have removed {removed} bytes");
+    assert!(passes > 4 * seeds && removed > 0, "{passes} passes have removed {removed} bytes");
 }
 
 #[test]

@@ -651,7 +651,7 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
 #[test]
 fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap() {
     let mut restored = 0;
-    for operations in (1..).step_by(storage::sweep::stride()) {
+    for operations in 1.. {
         let disk = SimDisk::new(1);
         let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
         let log = run.pool.run_until(run.store.create_partition(wanted().remove(0))).unwrap();

@@ -572,7 +572,7 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
 #[test]
 fn a_copy_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
     let mut restored = 0;
-    for operations in (1..).step_by(storage::sweep::stride()) {
+    for operations in 1.. {
         let disk = SimDisk::new(1);
         let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
         let log = run.pool.run_until(run.store.create_partition(replicated(0))).unwrap();

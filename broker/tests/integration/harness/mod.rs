@@ -5,7 +5,7 @@ pub mod cluster;
 pub mod http;
 pub mod service;
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -27,7 +27,7 @@ pub fn broker_command(dir: &Path) -> Command {
     command.env("BROKER_CORES", cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
     // By default a start writes 128 MiB of zeros for each shard, and a new group waits for 3 s. Flags override these.
     command.envs([("BROKER_JOURNAL_FILE_BYTES", "4MiB"), ("BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")]);
-    command.stdout(Stdio::null());
+    command.stdout(Stdio::null()).stderr(Stdio::piped());
     command
 }
 
@@ -35,7 +35,7 @@ pub fn broker_command(dir: &Path) -> Command {
 pub fn with_limit(command: &Command, limit: &str) -> Command {
     let mut limited = Command::new("sh");
     limited.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]);
-    limited.arg(command.get_program()).args(command.get_args()).stdout(Stdio::null());
+    limited.arg(command.get_program()).args(command.get_args()).stdout(Stdio::null()).stderr(Stdio::piped());
     limited.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     limited
 }
@@ -82,7 +82,12 @@ impl RunningBroker {
     pub fn launch(command: &mut Command, dir: &Path) -> RunningBroker {
         let ready_file = dir.join("ready.json");
         let _ = std::fs::remove_file(&ready_file);
-        let child = command.spawn().expect("it starts");
+        let mut child = command.spawn().expect("it starts");
+        if let Some(log) = child.stderr.take() {
+            // The test runner captures this, and shows it if the test fails.
+            let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+            std::thread::spawn(|| lines.for_each(|line| eprintln!("{}", String::from_utf8_lossy(&line))));
+        }
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
         // It is killed also if it does not become ready.
         RunningBroker { child, kafka: unknown, admin: unknown, ready_file, dir: None }

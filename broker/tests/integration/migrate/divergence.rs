@@ -48,7 +48,7 @@ impl Clusters {
         arguments[listen + 1] = address.as_ref();
         let mut command = Command::new(template.get_program());
         command.args(arguments).envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let mut broker = RunningBroker::launch(&mut command, self.dir.path());
+        let mut broker = RunningBroker::launch(command.stderr(std::process::Stdio::piped()), self.dir.path());
         broker.wait_until_ready();
         self.old = Some(broker);
     }

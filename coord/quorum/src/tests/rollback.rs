@@ -82,8 +82,8 @@ fn nothing_is_lost_while_the_intact_voter_is_reachable() {
 
 #[test]
 fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
-    let mut reported = 0;
-    for seed in storage::sweep::seeds(0..SEEDS) {
+    let (seeds, mut reported) = (storage::sweep::seeds(0..SEEDS).end, 0);
+    for seed in 0..seeds {
         let mut it = Accident::new(seed);
         let (intact, others) = (it.intact, it.others);
         it.cluster.crash(intact, 0);
@@ -109,7 +109,7 @@ fn no_node_gives_up_a_committed_entry_and_every_difference_is_reported() {
             reported += 1;
         }
     }
-    assert!(reported > SEEDS / 2, "{reported}");
+    assert!(reported > seeds / 2, "{reported}");
 }
 
 #[test]
