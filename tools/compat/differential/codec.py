@@ -83,7 +83,7 @@ def parse_schema(*names: str) -> dict[str, Api]:
 
 
 APIS = parse_schema("core.txt", "groups.txt", "admin.txt", "transactions.txt", "security.txt", "telemetry.txt", "share.txt", "streams.txt")
-ERROR_NAMES = {int(code): name for name, code in re.findall(r"(?m)^\s*([A-Z_]+) = (-?\d+)", (REPOSITORY / "protocol/src/error.rs").read_text())}
+ERROR_NAMES = {int(code): name for name, code in re.findall(r"(?m)^\s*([A-Z_]+) = (-?\d+)", (REPOSITORY / "protocol/records/src/error.rs").read_text())}
 
 
 def unsigned_varint(value: int) -> bytes:

@@ -28,8 +28,8 @@ impl Workload {
             [(seed / 4 % 4) as usize]
     }
 
-    /// The one in which a rule matters.
-    pub(super) fn that_meets(bug: coord::planted::PlantedBug) -> Self {
+    /// The workload that exercises the rule which `bug` breaks.
+    pub fn that_meets(bug: coord::planted::PlantedBug) -> Self {
         match bug {
             _ if bug.is_of_replication() || bug.is_of_repair() || bug.is_of_streams() => Workload::Groups,
             coord::planted::PlantedBug::SchemaAppendUnchecked => Workload::Schemas,

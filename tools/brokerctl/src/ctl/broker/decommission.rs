@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use coord::metadata::names::REMOTE_LOGS_TOPIC;
+use coord::names::REMOTE_LOGS_TOPIC;
 use protocol::ErrorCode;
 use serde_json::json;
 
