@@ -1,7 +1,7 @@
 """Fails if a RustSec advisory affects a package in Cargo.lock. usage: advisories.py [--update [DATABASE]]
 
-Without arguments it checks against advisories.toml, and needs no network. `--update` first rewrites that file from the current
-database: a git URL, or the directory of a clone.
+Without arguments it checks against advisories.toml, needs no network, and fails for a package that the file does not cover.
+`--update` first rewrites that file from the current database: a git URL, or the directory of a clone.
 """
 
 import json
@@ -10,6 +10,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import textwrap
 import tomllib
 from pathlib import Path
 
@@ -59,7 +60,8 @@ def update(database: Path, names: set[str]) -> None:
             lines.append(f"{file.stem} = {{ package = {json.dumps(file.parent.name)}, safe = {json.dumps(safe)} }}\n")
     if not lines:
         sys.exit(f"{database} has no advisories for our packages; is it the RustSec database?")
-    KNOWN.write_text("".join([KNOWN.read_text().splitlines(keepends=True)[0], *sorted(lines)]))
+    covered = f'covered = """\n{textwrap.fill(" ".join(sorted(names)), 140, break_on_hyphens=False)}\n"""\n'
+    KNOWN.write_text("".join([KNOWN.read_text().splitlines(keepends=True)[0], covered, *sorted(lines)]))
 
 
 def main() -> int:
@@ -71,6 +73,7 @@ def main() -> int:
                 subprocess.run(["git", "clone", "--quiet", "--depth=1", source, clone], check=True)
             update(Path(source if Path(source).is_dir() else clone), {package["name"] for package in packages})
     known = tomllib.loads(KNOWN.read_text())
+    uncovered = sorted({package["name"] for package in packages} - set(known.pop("covered").split()))
     affecting = {
         name: f"{package['name']} {package['version']}"
         for name, advisory in known.items()
@@ -80,6 +83,7 @@ def main() -> int:
     }
     problems = [f"{package}: see https://rustsec.org/advisories/{name}" for name, package in affecting.items() if name not in EXCEPTIONS]
     problems += [f"{name} no longer applies; remove its exception" for name in EXCEPTIONS if name not in affecting]
+    problems += [f"{name} is not covered by {KNOWN.name}; run python3 .ci/advisories.py --update" for name in uncovered]
     print(*problems, f"{len(known) - len(problems)} passed, {len(problems)} failed", sep="\n")
     return bool(problems)
 
