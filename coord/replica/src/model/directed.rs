@@ -95,6 +95,7 @@ fn a_restarted_follower_hears_of_a_replaced_leader(world: &mut World) -> Checked
 }
 
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn schedules_made_by_hand_find_their_bugs_and_nothing_else() {
     type Schedule = fn(&mut World) -> Checked;
     let schedules: [Schedule; 2] =

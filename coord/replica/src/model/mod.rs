@@ -66,6 +66,7 @@ const LEFT_TO_THE_SIMULATOR: [PlantedBug; 4] = [
 
 /// Seeds within which chance finds a bug; the others have schedules in [`directed`].
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn random_schedules_find_the_planted_bugs() {
     let mut found = BTreeMap::new();
     let is_meant = |bug: &PlantedBug| bug.is_of_replication() && !LEFT_TO_THE_SIMULATOR.contains(bug);

@@ -159,6 +159,7 @@ fn no_task_has_two_owners_and_the_group_settles() {
 }
 
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn the_model_detects_planted_bugs() {
     for bug in PlantedBug::ALL.into_iter().filter(|bug| bug.is_of_streams()) {
         assert!((0..SEEDS).any(|seed| run(seed, Planted::bug(bug)).is_err()), "{bug:?}");
