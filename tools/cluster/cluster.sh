@@ -18,8 +18,9 @@ memory=${MEMORY:-512M}
 # With two nodes both would have to be up for two replicas: one is enough then.
 replicas=$((nodes < 3 ? nodes : 3))
 in_sync=$((replicas > 2 ? 2 : 1))
-built=$(dirname "$0")/../../target/release/broker
-[[ -x $built ]] || built=$(dirname "$0")/../../target/debug/broker
+target=$(dirname "$0")/../../target
+built=$target/release/broker
+[[ $built -nt $target/debug/broker ]] || built=$target/debug/broker
 broker=${BROKER:-$(command -v broker || echo "$built")}
 
 usage() {
