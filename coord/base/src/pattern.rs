@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use regex::{Regex, RegexBuilder};
+use regex_syntax::ast::parse::ParserBuilder;
+use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
 
 /// The longest pattern that is taken, in bytes.
 const MAX_PATTERN_BYTES: usize = 8 * 1024;
@@ -13,6 +15,9 @@ const MAX_PATTERN_BYTES: usize = 8 * 1024;
 const MAX_COMPILED_BYTES: usize = 1024 * 1024;
 /// How deep brackets may be nested.
 const MAX_NESTING: u32 = 64;
+/// The most classes of a case-insensitive pattern in which one reaches beyond ASCII. Folding such a class takes milliseconds, and the library
+/// does it before it applies its size limit.
+const MAX_FOLDED_CLASSES: usize = 32;
 
 /// A compiled pattern, which matches whole names only.
 #[derive(Debug, Clone)]
@@ -25,6 +30,10 @@ impl NamePattern {
             return Err(format!("pattern is longer than {MAX_PATTERN_BYTES} bytes"));
         }
         let pattern = translate(pattern);
+        // `build` reports a syntax error.
+        if let Ok(tree) = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&pattern) {
+            ast::visit(&tree, CaseFolding::default())?;
+        }
         // On its own first, so that nothing in it can reach out of the brackets around it.
         let own = build(&pattern)?;
         let whole = build(&format!(r"\A(?:{})\z", own.as_str()))?;
@@ -52,6 +61,58 @@ fn build(pattern: &str) -> Result<Regex, String> {
         .map_err(|error| {
             error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         })
+}
+
+/// Enforces [`MAX_FOLDED_CLASSES`].
+#[derive(Default)]
+struct CaseFolding {
+    ignores_case: bool,
+    exceeds_ascii: bool,
+    classes: usize,
+}
+
+impl ast::Visitor for CaseFolding {
+    type Output = ();
+    type Err = String;
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
+        let flags = match node {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        self.ignores_case |= flags.and_then(|flags| flags.flag_state(Flag::CaseInsensitive)) == Some(true);
+        self.exceeds_ascii |= matches!(node, Ast::ClassUnicode(_));
+        self.classes += usize::from(matches!(node, Ast::ClassUnicode(_) | Ast::ClassBracketed(_)));
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+        self.exceeds_ascii |= match item {
+            ClassSetItem::Range(range) => !range.end.c.is_ascii(),
+            ClassSetItem::Ascii(class) => class.negated,
+            ClassSetItem::Bracketed(class) => class.negated,
+            ClassSetItem::Perl(class) => class.negated,
+            ClassSetItem::Unicode(_) => true,
+            ClassSetItem::Empty(_) | ClassSetItem::Literal(_) | ClassSetItem::Union(_) => false,
+        };
+        self.classes += usize::from(matches!(item, ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_)));
+        Ok(())
+    }
+
+    fn visit_class_set_binary_op_pre(&mut self, _: &ClassSetBinaryOp) -> Result<(), String> {
+        self.classes += 2;
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), String> {
+        match self.ignores_case && self.exceeds_ascii && self.classes > MAX_FOLDED_CLASSES {
+            true => {
+                Err(format!("case-insensitive pattern has more than {MAX_FOLDED_CLASSES} character classes"))
+            }
+            false => Ok(()),
+        }
+    }
 }
 
 /// The pattern with `\Q…\E` replaced by escapes, and with the ASCII classes of Java and RE2J.
@@ -115,6 +176,19 @@ mod tests {
         for pattern in ["(", "a)(b", "[", "*", r"\", "(?=look)", r"(a)\1"] {
             assert!(NamePattern::compile(pattern).is_err_and(|reason| !reason.is_empty()), "{pattern}");
         }
+    }
+
+    #[test]
+    fn folding_the_case_of_many_large_classes_is_rejected() {
+        for class in [r"\p{Any}", r"\W", r"[\S]", r"[\x00-\x{10FFFF}]", "[a[^b]]"] {
+            let classes = class.repeat(MAX_FOLDED_CLASSES + 1);
+            assert!(NamePattern::compile(&classes).is_ok(), "{class}");
+            for pattern in [format!("(?i){classes}"), format!("(?si:{classes})")] {
+                assert!(NamePattern::compile(&pattern).unwrap_err().contains("case-insensitive"), "{class}");
+            }
+        }
+        assert!(NamePattern::compile(&format!("(?i){}", r"[a-z]\w\d\D[^.]".repeat(20))).is_ok());
+        assert_eq!(matches(r"(?i)a\pL\W", &["Aé.", "a1."]), ["Aé."]);
     }
 
     #[test]
