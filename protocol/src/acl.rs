@@ -23,7 +23,7 @@ macro_rules! numbered {
                 match self { $($name::$variant => $number,)* }
             }
 
-            /// What has this number; none for `UNKNOWN`, `ANY` and numbers of the future.
+            /// The variant with this number; `None` for `UNKNOWN`, `ANY` and unknown numbers.
             pub fn from_wire(number: i8) -> Option<$name> {
                 match number { $($number => Some($name::$variant),)* _ => None }
             }
@@ -49,7 +49,7 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What something can be done to.
+    /// The kind of resource that an entry applies to.
     ResourceType {
         /// A topic.
         Topic = 2 "TOPIC",

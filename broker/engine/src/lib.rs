@@ -4,7 +4,7 @@
 //! A module uses only those listed before it:
 //!
 //! - `metrics`: a shard's counters;
-//! - `rejections`: why a batch was rejected, and the pipelined batches that share that fate;
+//! - `rejections`: rejections of batches, and of the batches pipelined behind them;
 //! - `replication`: replicas, and the traffic between leaders and followers;
 //! - `node`: what all shards of a node share, and startup errors;
 //! - `data`: appends, reads and fetch sessions;

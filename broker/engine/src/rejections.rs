@@ -21,11 +21,11 @@ use storage::MonotonicMs;
 /// Why a batch was refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendFailure {
-    /// For programs.
+    /// The error code of the response.
     pub code: ErrorCode,
-    /// For people.
+    /// The error message of the response.
     pub message: Option<String>,
-    /// The records that are to blame (KIP-467).
+    /// The records that caused the rejection (KIP-467).
     pub record_errors: Vec<RecordError>,
 }
 

@@ -146,7 +146,6 @@ impl ServerKeys {
     }
 }
 
-/// Takes the same time for all contents.
 const NAME: &str = "SCRAM";
 
 fn malformed(problem: &'static str) -> SaslError {

@@ -1,4 +1,4 @@
-//! The life of a shard: the order in which its parts start and stop.
+//! Startup and shutdown of a shard, in the order of its parts.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::TcpListener;
@@ -53,7 +53,7 @@ use crate::zookeeper::{self, relay};
 /// Work that the process does on the controller's shard during its startup.
 pub type Hook = Box<dyn FnOnce(Rc<Shard>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Everything that one shard is started with, on its way to its thread.
+/// The inputs of one shard, which are sent to its thread.
 pub struct ShardTask {
     /// Its end of the mesh.
     pub seed: MeshSeed<Shard>,
@@ -190,7 +190,7 @@ impl ShardTask {
         if is_first_of_directory {
             logs::finish_opening(&shard).await?;
         }
-        // Before any shard lets clients in: their connections may move here.
+        // Before any shard accepts clients, because their connections may move here.
         let net = open_net(&shard, self.open_in_broker);
         if let Some(limits) = self.per_ip {
             shard.http.per_ip.get_or_init(|| Arc::clone(&limits));
