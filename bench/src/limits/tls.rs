@@ -1,12 +1,11 @@
 //! Records of TLS: what one core encrypts and decrypts in cache, and how much of that is left when it sends or receives them, too.
 //!
-//! AES-GCM over 16 KiB by aws-lc, which the broker uses.
+//! AES-GCM over 16 KiB by the libraries that the broker uses; on each machine the faster one counts, as there.
 
 use std::io::{self, Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
 use super::tcp;
@@ -38,50 +37,70 @@ pub struct TlsLimit {
     pub receive_and_decrypt_bytes_per_second: f64,
 }
 
-/// Each record has a sequence number, and ends with its tag.
-struct Key(LessSafeKey);
-
-impl Key {
-    fn new(algorithm: &'static Algorithm) -> Option<Key> {
-        Some(Key(LessSafeKey::new(UnboundKey::new(algorithm, &[7; 32][..algorithm.key_len()]).ok()?)))
-    }
-
-    fn seal(&self, number: u64, record: &mut [u8]) -> Option<()> {
-        let (content, trailer) = record.split_at_mut(RECORD_BYTES);
-        let tag = self.0.seal_in_place_separate_tag(nonce(number), Aad::from(HEADER), content).ok()?;
-        trailer.copy_from_slice(tag.as_ref());
-        Some(())
-    }
-
-    fn open(&self, number: u64, record: &mut [u8]) -> Option<()> {
-        self.0.open_in_place(nonce(number), Aad::from(HEADER), record).ok().map(drop)
-    }
+/// A key of either library. Each record has a number of its own, and its tag behind it.
+trait Key: Sync {
+    fn seal(&self, number: u64, record: &mut [u8]) -> Option<()>;
+    fn open(&self, number: u64, record: &mut [u8]) -> Option<()>;
 }
 
-fn nonce(number: u64) -> Nonce {
-    let mut bytes = [0; NONCE_LEN];
-    bytes[4..].copy_from_slice(&number.to_be_bytes());
-    Nonce::assume_unique_for_key(bytes)
+macro_rules! library {
+    ($library:ident) => {
+        mod $library {
+            use $library::aead::{
+                AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
+            };
+
+            use super::{HEADER, Key, RECORD_BYTES};
+
+            pub fn key(cipher: &str) -> Option<Box<dyn Key>> {
+                let ciphers: [(&str, &'static Algorithm); 2] =
+                    [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)];
+                let (_, cipher) = ciphers.into_iter().find(|(name, _)| *name == cipher)?;
+                let key = UnboundKey::new(cipher, &[7; 32][..cipher.key_len()]).ok()?;
+                Some(Box::new(LessSafeKey::new(key)))
+            }
+
+            fn nonce(number: u64) -> Nonce {
+                let mut bytes = [0; NONCE_LEN];
+                bytes[4..].copy_from_slice(&number.to_be_bytes());
+                Nonce::assume_unique_for_key(bytes)
+            }
+
+            impl Key for LessSafeKey {
+                fn seal(&self, number: u64, record: &mut [u8]) -> Option<()> {
+                    let (content, place) = record.split_at_mut(RECORD_BYTES);
+                    let tag = self.seal_in_place_separate_tag(nonce(number), Aad::from(HEADER), content);
+                    place.copy_from_slice(tag.ok()?.as_ref());
+                    Some(())
+                }
+
+                fn open(&self, number: u64, record: &mut [u8]) -> Option<()> {
+                    self.open_in_place(nonce(number), Aad::from(HEADER), record).ok().map(|_| ())
+                }
+            }
+        }
+    };
 }
+library!(aws_lc_rs);
+library!(ring);
 
 /// Measures each cipher, the connection between these cores.
 pub fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
-    [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)]
-        .into_iter()
-        .map(|(name, algorithm)| {
-            measure_one(name, &Key::new(algorithm).ok_or_else(wrong)?, cores, duration / 8)
-        })
-        .collect()
+    ["AES_128_GCM", "AES_256_GCM"].iter().map(|cipher| measure_one(cipher, cores, duration / 8)).collect()
 }
 
-fn measure_one(cipher: &str, key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<TlsLimit> {
-    let (encrypt, decrypt) = in_cache(key, duration).ok_or_else(wrong)?;
+fn measure_one(cipher: &str, cores: (usize, usize), duration: Duration) -> io::Result<TlsLimit> {
+    let measured = [aws_lc_rs::key(cipher), ring::key(cipher)].into_iter().flatten();
+    let measured = measured.filter_map(|key| Some((in_cache(&*key, duration)?, key)));
+    let fastest = measured.max_by(|((one, _), _), ((other, _), _)| one.total_cmp(other));
+    let failed = || io::Error::other(format!("cipher {cipher} is not available"));
+    let ((encrypt, decrypt), key) = fastest.ok_or_else(failed)?;
     Ok(TlsLimit {
         cipher: cipher.to_owned(),
         encrypt_bytes_per_second: encrypt,
         decrypt_bytes_per_second: decrypt,
-        encrypt_and_send_bytes_per_second: sending(key, cores, duration)?,
-        receive_and_decrypt_bytes_per_second: receiving(key, cores, duration)?,
+        encrypt_and_send_bytes_per_second: sending(&*key, cores, duration)?,
+        receive_and_decrypt_bytes_per_second: receiving(&*key, cores, duration)?,
     })
 }
 
@@ -99,7 +118,7 @@ fn rate(rounds: usize, time: Duration) -> f64 {
 }
 
 /// Bytes per second encrypted, and decrypted.
-fn in_cache(key: &Key, duration: Duration) -> Option<(f64, f64)> {
+fn in_cache(key: &dyn Key, duration: Duration) -> Option<(f64, f64)> {
     let mut records = new_records();
     let (mut sealing, mut opening) = (Duration::ZERO, Duration::ZERO);
     let (start, mut rounds) = (Instant::now(), 0);
@@ -120,7 +139,7 @@ fn wrong() -> io::Error {
 }
 
 /// Bytes per second that the first core encrypts and sends to the other one, which does nothing with them.
-fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn sending(key: &dyn Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
@@ -146,7 +165,7 @@ fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f
 }
 
 /// Bytes per second that the first core receives from the other one and decrypts.
-fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn receiving(key: &dyn Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     let mut sealed = new_records();
     each(&mut sealed, |number, record| key.seal(number, record)).ok_or_else(wrong)?;

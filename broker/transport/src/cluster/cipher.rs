@@ -55,7 +55,7 @@ impl LinkKeys {
         let public: Arc<[u8]> = public.as_ref().into();
         let certified = CertifiedKey::new(vec![CertificateDer::from(public.to_vec())], key);
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(certified));
-        let crypto = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let crypto = Arc::new(kafka_tls::ciphers::provider());
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(|error| failed(&error))?
