@@ -120,7 +120,10 @@ fn a_forced_takeover_can_be_reversed_although_the_other_cluster_has_deleted_the_
     tier(&production, "t", "", &numbers(1..=10));
     await_point(&production, true);
     let staging = RunningBroker::start(&bucket.flags(&[WEEK, "cluster_name=staging"]));
-    wait_until(|| bucket.restore(&staging, "--force").is_ok());
+    // A running cluster would expire the point during the restore, because the tests keep points so briefly.
+    production.suspend();
+    bucket.restore(&staging, "--force").unwrap();
+    production.resume();
     run(&staging, "topic delete t");
     bucket.await_cleanup(&staging);
     await_problem(&production, "brokerctl cluster reclaim");
