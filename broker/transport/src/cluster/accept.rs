@@ -71,6 +71,10 @@ impl Cluster {
             Err(error @ LinkError::Unwanted(Verdict::NotServed)) => {
                 broker_log::debug!(%peer, %error, "rejected a link")
             }
+            // The peer is stopping, has cancelled its request, or is a TCP health check.
+            Err(error) if error.is_disconnect() => {
+                broker_log::debug!(%peer, %error, "peer disconnected during the handshake")
+            }
             Err(error) => {
                 self.counters.refused.increment();
                 broker_log::warn!(%peer, %error, "rejected a link");

@@ -52,6 +52,21 @@ pub enum LinkError {
     Closed,
 }
 
+impl LinkError {
+    /// Whether the peer closed or reset the connection.
+    pub(super) fn is_disconnect(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
+        match self {
+            LinkError::Closed => true,
+            LinkError::Io(error) => matches!(
+                error.kind(),
+                UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe | NotConnected
+            ),
+            _ => false,
+        }
+    }
+}
+
 /// What the acceptor thinks of a dialer who has proved itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {

@@ -393,3 +393,33 @@ fn whoever_speaks_something_else_is_sent_away_without_an_answer() {
         assert!(link.is_ok(), "others are not affected");
     });
 }
+
+#[test]
+fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
+    on_executor(|pulse| async move {
+        let node = Node::new(1, SECRET, &pulse);
+        let address = node.socket_address();
+        let hello = Hello {
+            purpose: Purpose::Replication,
+            from: BrokerId(9),
+            to: BrokerId(1),
+            shard: 0,
+            cluster_id: Uuid::nil(),
+            nonce: handshake::nonce(),
+        }
+        .encode();
+        let (done, mut finished) = mpsc::unbounded_channel();
+        let peers = std::thread::spawn(move || {
+            for sent in [&[][..], &hello[..1], &hello, &[super::cipher::FIRST_BYTE]] {
+                let mut stream = StdStream::connect(address).expect("connected");
+                stream.write_all(sent).expect("sent");
+                stream.shutdown(std::net::Shutdown::Write).expect("half closed");
+                stream.read_to_end(&mut Vec::new()).expect("closed by the node");
+            }
+            done.send(()).expect("the test waits");
+        });
+        finished.recv().await;
+        peers.join().expect("ended");
+        assert_eq!(node.cluster.counters.refused.get(), 0);
+    });
+}
