@@ -338,13 +338,11 @@ impl Observation {
         for id in self.brokers_down.iter().filter(|id| !diverged.contains(id)) {
             add(ProblemKind::BrokerDown, format!("broker {id} is down"));
         }
-        for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding) {
-            if !self.brokers_down.contains(id) && !diverged.contains(id) {
-                add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
-            }
+        let is_running = |id: &i32| !self.brokers_down.contains(id) && !diverged.contains(id);
+        for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding && is_running(&voter.id)) {
+            add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
         }
         // A running observer counts although it does not respond for a moment after each election and membership change.
-        let is_running = |id: &i32| !self.brokers_down.contains(id) && !diverged.contains(id);
         let observers = self.members.iter().filter(|member| !member.is_voter && is_running(&member.id));
         let observer = observers.min_by_key(|member| !member.is_responding);
         if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {
