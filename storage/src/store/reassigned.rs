@@ -179,6 +179,7 @@ mod tests {
             let id = TopicIdPartition::new(uuid::Uuid::from_u128(topic_id), PartitionId(partition));
             assert_eq!(parse_name(&format!("{}.{number}", strays::name_by_id(id))), Some((id, number)));
             assert_eq!(parse_name(&format!("{text}.{number}x")), None);
+            assert_eq!(parse_name(&format!("{text}?-{partition}.{number}")), None);
         }
     }
 
