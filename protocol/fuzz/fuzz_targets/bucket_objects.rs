@@ -2,9 +2,9 @@
 
 #![no_main]
 
+use storage::partition::Seed;
 use storage::remote::codec::Wire;
 use storage::remote::{Manifest, PackIndex, Page, Point, PointId};
-use storage::partition::Seed;
 
 fn reencode<T: Wire>(bytes: &[u8]) {
     let (mut rest, mut encoded) = (bytes, Vec::new());

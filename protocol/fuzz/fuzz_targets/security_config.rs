@@ -2,11 +2,11 @@
 
 #![no_main]
 
+use kafka_kerberos::LocalRules;
+use kafka_tls::stores::{Source, trusted_certificates};
 use protocol::jaas::{parse_file, parse_modules, quote};
 use protocol::providers::Providers;
 use protocol::sasl::digest_md5::Response;
-use kafka_kerberos::LocalRules;
-use kafka_tls::stores::{Source, trusted_certificates};
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let _ = (parse_file(text), parse_modules(text), Response::parse(text.as_bytes(), ""));
