@@ -15,12 +15,11 @@ pub use outside::Outside;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::Future;
+use std::future::{Future, Ready};
 use std::rc::{Rc, Weak};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use futures::FutureExt;
 use futures::future::{Either, LocalBoxFuture};
 use tokio::sync::oneshot;
 
@@ -165,43 +164,29 @@ impl<S: HasMesh> Mesh<S> {
         Fut: Future<Output = R> + 'static,
         R: Send + 'static,
     {
+        // Call sites are many, so all code that does not depend on `F` is in functions that are generic only over `R`.
         if target == self.id {
             self.note_local_call();
-            return Either::Left(self.call_here(f));
+            return Either::Left(begin_here(boxed(f, &self.attached())));
         }
+        let (caller, answered) = self.expect_answer(target);
+        let message = move |state: &Rc<S>| caller.answer(state, boxed(f, state));
+        self.inboxes[target.0].push(self.id, Box::new(message));
+        Either::Right(answered)
+    }
+
+    /// Counts a call to another shard, and returns both ends of its answer.
+    fn expect_answer<R>(&self, target: ShardId) -> (Caller<R>, impl Future<Output = R> + use<S, R>) {
         bump(&self.counters.calls);
         bump_by(&self.in_flight[target.0], 1);
-        let (answer, answered) = oneshot::channel();
-        let home = self.id;
-        self.inboxes[target.0].push(
-            home,
-            Box::new(move |state: &Rc<S>| {
-                let state_for_answer = state.clone();
-                // For the guard: work on this shard until the answer is on its way.
-                let working = state.mesh().pulse().begin();
-                let future = f(state);
-                begin(Box::pin(future.map(move |result: R| {
-                    let mesh = state_for_answer.mesh();
-                    let here = mesh.id;
-                    let deliver = move |state: &Rc<S>| {
-                        state.mesh().answered(here);
-                        // The caller may have given up; nobody misses the answer then.
-                        let _ = answer.send(result);
-                    };
-                    mesh.inboxes[home.0].push(here, Box::new(deliver));
-                    drop(working);
-                })));
-            }),
-        );
+        let (sender, receiver) = oneshot::channel();
         // For the guard: somebody here waits, or is ready to go on, until the answer is taken.
         let waiting = self.pulse().begin();
-        Either::Right(async move {
+        let answered = async move {
             let _waiting = waiting;
-            match answered.await {
-                Ok(result) => result,
-                Err(_) => std::future::pending().await,
-            }
-        })
+            receive(receiver).await
+        };
+        (Caller { home: self.id, sender }, answered)
     }
 
     /// Has `f` run on `target`, in the order of sending; nobody waits for it.
@@ -216,17 +201,8 @@ impl<S: HasMesh> Mesh<S> {
         }));
     }
 
-    fn call_here<F, Fut, R>(&self, f: F) -> impl Future<Output = R> + use<S, F, Fut, R>
-    where
-        F: FnOnce(&Rc<S>) -> Fut,
-        Fut: Future<Output = R> + 'static,
-    {
-        let state = self.state.borrow().upgrade().expect("attached before the first call");
-        let mut future = Box::pin(f(&state));
-        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(result) => Either::Left(std::future::ready(result)),
-            Poll::Pending => Either::Right(future),
-        }
+    fn attached(&self) -> Rc<S> {
+        self.state.borrow().upgrade().expect("attached before the first call")
     }
 
     /// Counts a call to the own shard that its caller makes without the mesh, because nothing of it has to be polled ahead.
@@ -270,7 +246,7 @@ impl<S: HasMesh> Mesh<S> {
 
     /// Receives and begins calls, for ever. Spawn it once on the shard, before anybody calls.
     pub fn run(&self) -> impl Future<Output = ()> + use<S> {
-        let state = self.state.borrow().upgrade().expect("attached");
+        let state = self.attached();
         async move {
             loop {
                 state.mesh().received(&state).await;
@@ -315,10 +291,62 @@ impl<S: HasMesh> Mesh<S> {
     }
 }
 
+/// Where the answer to a call from another shard goes.
+struct Caller<R> {
+    home: ShardId,
+    sender: oneshot::Sender<R>,
+}
+
+impl<R: Send + 'static> Caller<R> {
+    /// Begins `future` on this shard, and sends its output to the caller's.
+    fn answer<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
+        let Caller { home, sender } = self;
+        // For the guard: work on this shard until the answer is on its way.
+        let working = state.mesh().pulse().begin();
+        let state = Rc::clone(state);
+        begin(future, move |output| {
+            let here = state.mesh().id;
+            let deliver = move |state: &Rc<S>| {
+                state.mesh().answered(here);
+                // The caller may have given up; nobody misses the answer then.
+                let _ = sender.send(output);
+            };
+            state.mesh().inboxes[home.0].push(here, Box::new(deliver));
+            drop(working);
+        });
+    }
+}
+
+/// The only place that knows the type of a call's future. The compiler copies a future's code into every codegen unit that polls it by its type.
+#[inline(never)]
+fn boxed<S, Fut: Future + 'static>(
+    f: impl FnOnce(&Rc<S>) -> Fut,
+    state: &Rc<S>,
+) -> LocalBoxFuture<'static, Fut::Output> {
+    Box::pin(f(state))
+}
+
+/// Polls once, here and now, and leaves the rest to the caller.
+fn begin_here<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, LocalBoxFuture<'static, R>> {
+    match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Either::Left(std::future::ready(output)),
+        Poll::Pending => Either::Right(future),
+    }
+}
+
 /// Polls once, here and now; finishes in a task of its own if that was not enough.
-fn begin(mut future: LocalBoxFuture<'static, ()>) {
-    if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-        crate::spawn_boxed(future);
+fn begin<R: 'static>(future: LocalBoxFuture<'static, R>, then: impl FnOnce(R) + 'static) {
+    match begin_here(future) {
+        Either::Left(ready) => then(ready.into_inner()),
+        Either::Right(future) => crate::spawn(async move { then(future.await) }),
+    }
+}
+
+/// Never completes if the other shard has stopped.
+async fn receive<R>(receiver: oneshot::Receiver<R>) -> R {
+    match receiver.await {
+        Ok(output) => output,
+        Err(_) => std::future::pending().await,
     }
 }
 

@@ -3,10 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use tokio::sync::oneshot;
 
-use super::{HasMesh, Inbox, MeshSeed, begin, to_each};
+use super::{HasMesh, Inbox, MeshSeed, begin, boxed, receive, to_each};
 use crate::placement::ShardId;
 
 /// An end of the mesh that belongs to no shard: it calls, and is never called.
@@ -24,6 +23,15 @@ impl<S> MeshSeed<S> {
     /// An end for other threads.
     pub fn outside(&self) -> Outside<S> {
         Outside { inboxes: Arc::clone(&self.inboxes) }
+    }
+}
+
+/// Sends the output, and then tells the guard that the work is done. A closure in `call` would be compiled once per call site.
+fn send_to<R, W>(caller: oneshot::Sender<R>, working: W) -> impl FnOnce(R) {
+    move |output| {
+        // The caller may have given up.
+        let _ = caller.send(output);
+        drop(working);
     }
 }
 
@@ -48,19 +56,10 @@ impl<S: HasMesh> Outside<S> {
             Box::new(move |state: &Rc<S>| {
                 // For the guard: work on this shard until the answer is on its way.
                 let working = state.mesh().pulse().begin();
-                begin(Box::pin(f(state).map(move |result: R| {
-                    // The caller may have given up; nobody misses the answer then.
-                    let _ = answer.send(result);
-                    drop(working);
-                })));
+                begin(boxed(f, state), send_to(answer, working));
             }),
         );
-        async move {
-            match answered.await {
-                Ok(result) => result,
-                Err(_) => std::future::pending().await,
-            }
-        }
+        receive(answered)
     }
 
     /// Runs `f` on every shard, and answers with all outputs in the order of shards.
