@@ -104,7 +104,7 @@ async fn ready(admin: &Admin) -> Response {
 }
 
 async fn metrics(admin: &Admin) -> Response {
-    let of_shards = admin.shards.call_all(|shard| shard.figures()).await;
+    let of_shards = admin.shards.call_all(broker_server::metrics::figures).await;
     let mut all = ShardFigures::of_broker(of_shards, &admin.broker.config);
     let uptime = admin.broker.started.elapsed().as_secs_f64();
     all.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);

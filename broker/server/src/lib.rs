@@ -1,22 +1,20 @@
-//! Serves Kafka and ZooKeeper clients. A module uses only those listed before it:
+//! The control plane of a shard, on top of `broker_shard`, whose modules it re-exports. A module uses only those listed before it:
 //!
-//! - `security`: sessions, the authorizer, certificates and keys;
-//! - `net`: Kafka client connections;
-//! - `client_metrics`: the metrics that clients push;
-//! - `shard`: the state of one shard, which all handlers use;
-//! - `access`: authentication, quota enforcement and reloading of credentials;
-//! - `api`: the request handlers;
+//! - `access`: authentication and reloading of credentials;
+//! - `api`: request routing, and the handlers that carry no records;
 //! - `zookeeper`: ZooKeeper client connections;
-//! - `hosts`: the shard's implementations of the engine's host traits, its startup and its shutdown.
+//! - `metrics`: collects the metrics of all parts of a shard;
+//! - `control`: what the record path asks of this crate;
+//! - `task`: the order of a shard's startup and shutdown.
 //!
 //! Functions that other crates await return boxed futures. An `async fn` is compiled into the crate that awaits it, with all of the
 //! engine that it calls.
 
 pub mod access;
 pub mod api;
-pub mod client_metrics;
-pub mod hosts;
-pub mod net;
-pub mod security;
-pub mod shard;
+mod control;
+pub mod metrics;
+pub mod task;
 pub mod zookeeper;
+
+pub use broker_shard::{client_metrics, net, security, shard};

@@ -29,9 +29,10 @@ use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMecha
 use protocol::sasl::{bearer, is_same_secret, plain};
 use storage::clock::MonotonicMs;
 
+use super::{kerberos, tokens};
 use crate::net::Connection;
+use crate::security::Session;
 use crate::security::login::{Exchange, Method, TokenInUse};
-use crate::security::{Session, kerberos, tokens};
 use crate::shard::Shard;
 
 /// The users that a cluster without any gets.

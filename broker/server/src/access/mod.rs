@@ -1,12 +1,14 @@
 //! Access control on a running shard.
 //!
-//! - `login`: the SASL exchange;
-//! - `quotas`: throttles clients that exceed a quota;
+//! - `login`: the SASL exchange, with `kerberos` and delegation `tokens`;
 //! - `discovery`: the active controller learns the authorizer settings of other nodes;
 //! - `reload`: picks up changed certificates and keys.
 
 pub mod discovery;
 pub mod http;
+pub(crate) mod kerberos;
 pub mod login;
-pub mod quotas;
 pub mod reload;
+pub(crate) mod tokens;
+
+pub use broker_shard::api::quotas;

@@ -68,10 +68,11 @@ fn route(
             quotas::note_request(shard, connection, &session, header.client_id.as_deref().unwrap_or_default())
         }
     };
-    let call = Call::new(shard, session, served, &header, &frame, body.remaining());
+    let mut call = Call::new(shard, session, served, &header, &frame, body.remaining());
     call.throttle_time_ms.set(throttle_time_ms);
-    let rules = rules_for(shard, connection, served);
-    Ok(carry_out(Call { connection: Some(Rc::clone(connection)), rules, ..call }))
+    call.rules = rules_for(shard, connection, served);
+    call.connection = Some(Rc::clone(connection));
+    Ok(carry_out(call))
 }
 
 /// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured. It denies changes from other hosts, because a
@@ -142,8 +143,8 @@ pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) 
     let (key, version) = (header.request_api_key, header.request_api_version);
     let served =
         table::find(key).filter(|served| (served.min_version..=served.max_version).contains(&version))?;
-    let call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
-    let call = Call { received_by, rules, ..call };
+    let mut call = Call::new(shard, Arc::new(session), served, &header, &frame, body.remaining());
+    (call.received_by, call.rules) = (received_by, rules);
     if !forward::is_for_controller(served, &call) {
         return None;
     }

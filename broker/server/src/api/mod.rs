@@ -1,14 +1,11 @@
-//! Request handlers: one file per request type, grouped by subject.
+//! Request handlers: one file per request type, grouped by subject. Those that carry records are in [`broker_shard::api`].
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
-//! - `call`: one request in progress; `authorize`: permission checks; `merge`: combines the responses of several shards;
-//! - `old_versions`: error codes for clients that predate them;
+//! - `merge`: combines the responses of several shards;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `records`, `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `remote`, `telemetry`: the handlers.
+//! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `remote`, `telemetry`: the handlers.
 
-pub mod authorize;
-mod call;
 mod cluster;
 mod config;
 pub(crate) mod coordinators;
@@ -16,11 +13,9 @@ mod dispatch;
 mod forward;
 mod groups;
 mod merge;
-mod old_versions;
 pub(crate) mod operator;
 pub mod operator_links;
 pub mod own_requests;
-mod records;
 mod remote;
 mod repair;
 mod schemas;
@@ -31,6 +26,8 @@ mod telemetry;
 mod topics;
 mod transactions;
 
+pub use broker_shard::api::authorize;
+use broker_shard::api::{call, old_versions};
 pub use call::{Right, Served};
 pub(crate) use dispatch::answer_for;
 pub use dispatch::dispatch;

@@ -3,13 +3,19 @@
 //! `docs/protocol.md` lists the same for people. The highest versions are those of Kafka 4.4, from which clients infer the broker's version, so a row is complete
 //! or absent. The lowest are those of Kafka 3.9: what Kafka 4 removed (KIP-896) is what clients before Kafka 2.1 ask for.
 
-use broker_config::Config;
 use coord::security::{Operation, ResourceType};
-use futures::FutureExt;
 use protocol::ApiKey;
 
-use super::call::{Answer, AnsweredBy, Right, Served};
-use crate::net::DispatchOutcome;
+use super::call::{AnsweredBy, Right, Served, boxed};
+
+macro_rules! handler {
+    (record_path::$module:ident) => {
+        broker_shard::api::record_path::$module
+    };
+    ($subject:ident::$module:ident) => {
+        |call| boxed(super::$subject::$module::handle(call))
+    };
+}
 
 macro_rules! served {
     ($($(#[doc = $doc:literal])+ $key:ident $min:literal..=$max:literal by $subject:ident::$module:ident on $node:ident needs [$($resource:ident $operation:ident),*] $(, $unstable:ident)?;)*) => {
@@ -24,18 +30,18 @@ macro_rules! served {
                 let marks: &[&str] = &[$(stringify!($unstable))?];
                 marks.is_empty()
             },
-            handler: |call| super::$subject::$module::handle(call).map(outcome).boxed_local(),
+            handler: handler!($subject::$module),
         }),*];
     };
 }
 
 served! {
     /// Message sets of old clients up to 2, record batches from 3. With a minimum of 3 librdkafka before 2.11 sends compressed topics uncompressed.
-    Produce 0..=13 by records::produce on Broker needs [Topic Write, TransactionalId Write];
+    Produce 0..=13 by record_path::produce on Broker needs [Topic Write, TransactionalId Write];
     /// Message sets up to 3, sessions from 7, topic ids from 13.
-    Fetch 0..=18 by records::fetch on Broker needs [Topic Read];
+    Fetch 0..=18 by record_path::fetch on Broker needs [Topic Read];
     /// Several offsets in 0, maximum timestamp from 7, local log from 8.
-    ListOffsets 0..=11 by records::list_offsets on Broker needs [Topic Describe];
+    ListOffsets 0..=11 by record_path::list_offsets on Broker needs [Topic Describe];
     /// Auto-creation, topic ids and names; 13 brings the top-level error.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
     /// Topic ids from 10.
@@ -65,11 +71,11 @@ served! {
     /// By topic id from 6.
     DeleteTopics 0..=6 by topics::delete_topics on ActiveController needs [Topic Delete, Topic Describe];
     /// -1 deletes everything below the high watermark.
-    DeleteRecords 0..=2 by records::delete_records on Broker needs [Topic Delete];
+    DeleteRecords 0..=2 by record_path::delete_records on Broker needs [Topic Delete];
     /// Idempotent producers. 6 (two-phase commit) is not stable in 4.4.
     InitProducerId 0..=5 by transactions::init_producer_id on Broker needs [TransactionalId Write, Cluster IdempotentWrite, Topic Write];
     /// Consumers find out whether their leader has lost records.
-    OffsetForLeaderEpoch 0..=4 by records::offset_for_leader_epoch on Broker needs [Topic Describe];
+    OffsetForLeaderEpoch 0..=4 by record_path::offset_for_leader_epoch on Broker needs [Topic Describe];
     /// Clients say which partitions a transaction has; with 4 and later brokers do, for clients whose first batch they get (KIP-890).
     AddPartitionsToTxn 0..=5 by transactions::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
     /// Of clients before KIP-890.
@@ -133,7 +139,7 @@ served! {
     /// Admin clients fall back to Metadata without it.
     DescribeCluster 0..=2 by cluster::describe_cluster on AnyNode needs [Cluster Describe];
     /// Idempotent ones, with their open transactions.
-    DescribeProducers 0..=0 by records::describe_producers on Broker needs [Topic Read];
+    DescribeProducers 0..=0 by record_path::describe_producers on Broker needs [Topic Read];
     /// Forgets a broker that is gone.
     UnregisterBroker 0..=0 by cluster::unregister_broker on ActiveController needs [Cluster Alter];
     /// What coordinators know of transactional ids.
@@ -157,9 +163,9 @@ served! {
     /// Members and their assignments.
     ShareGroupDescribe 1..=1 by share::share_group_describe on Broker needs [Group Describe, Topic Describe];
     /// Acquire modes and renewals from 2.
-    ShareFetch 1..=2 by share::share_fetch on Broker needs [Group Read, Topic Read];
+    ShareFetch 1..=2 by record_path::share_fetch on Broker needs [Group Read, Topic Read];
     /// Renewals from 2.
-    ShareAcknowledge 1..=2 by share::share_acknowledge on Broker needs [Group Read, Topic Read];
+    ShareAcknowledge 1..=2 by record_path::share_acknowledge on Broker needs [Group Read, Topic Read];
     /// A node that follows the metadata log votes from now on.
     AddRaftVoter 0..=1 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
     /// And votes no more.
@@ -179,7 +185,7 @@ served! {
     /// Forgets a controller that was removed from the voters.
     UnregisterController 0..=0 by cluster::unregister_controller on ActiveController needs [Cluster Alter];
     /// Of `brokerctl migrate`; no Kafka broker has it.
-    CopyRecords 0..=0 by records::copy_records on Broker needs [Cluster ClusterAction];
+    CopyRecords 0..=0 by record_path::copy_records on Broker needs [Cluster ClusterAction];
     /// Of `brokerctl log` and `cluster`; no Kafka broker has this and the next two.
     DescribeLogDamage 0..=0 by repair::describe_log_damage on Broker needs [Cluster Describe];
     /// One segment in each request.
@@ -208,16 +214,6 @@ served! {
     SchemaLog 0..=0 by schemas::schema_log on Broker needs [Cluster Alter];
     /// Carries a request to the schema registry.
     SchemaRegistry 0..=0 by schemas::schema_registry on Broker needs [Topic Describe, Topic Write, Topic Delete, Topic AlterConfigs, Cluster AlterConfigs];
-}
-
-/// A refused request costs the client its connection.
-fn outcome(answer: Answer) -> DispatchOutcome {
-    answer.unwrap_or_else(|refusal| DispatchOutcome::Close(refusal.to_string()))
-}
-
-/// Whether clients may have transactions.
-pub fn offers_transactions(config: &Config) -> bool {
-    find(ApiKey::EndTxn as i16).is_some_and(|served| served.is_offered(config))
 }
 
 /// The row of an API key.

@@ -12,7 +12,7 @@ use kafka_kerberos::{ServerExchange, Step};
 use kafka_tls::subject::{Subject, ends_s};
 use protocol::sasl::digest_md5::{self, Response};
 
-use crate::security::kerberos;
+use crate::access::kerberos;
 use crate::shard::Shard;
 
 /// The SASL state of a connection. ZooKeeper does not negotiate a mechanism: DIGEST-MD5 begins with an empty message, and GSSAPI with a ticket.

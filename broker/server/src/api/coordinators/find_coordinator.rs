@@ -17,7 +17,6 @@ use storage::PartitionId;
 
 use super::coordinator_topic;
 use crate::api::call::{Answer, Call};
-use crate::api::table::offers_transactions;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -34,8 +33,6 @@ pub async fn handle(call: Call) -> Answer {
             let ensured = coordinator_topic::ensure_offsets_topic(shard).await;
             (ensured, shard.groups.coordinators.topic())
         }
-        // An error that ends the client's wait.
-        TRANSACTION if !offers_transactions(shard.config()) => (Err(ErrorCode::UNSUPPORTED_VERSION), None),
         TRANSACTION => {
             let ensured = coordinator_topic::ensure_transactions_topic(shard).await;
             (ensured, shard.transactions.coordinators.topic())

@@ -10,8 +10,8 @@ use protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResp
 use uuid::Uuid;
 
 use super::tokens;
+use crate::access::tokens::secret_of;
 use crate::api::call::{Answer, Call};
-use crate::security::tokens::secret_of;
 
 /// Makes the token.
 pub async fn handle(call: Call) -> Answer {

@@ -10,8 +10,8 @@ use protocol::messages::describe_delegation_token::{
 };
 
 use super::tokens;
+use crate::access::tokens::secret_of;
 use crate::api::call::{Answer, Call};
-use crate::security::tokens::secret_of;
 
 /// Answers from this shard's image.
 pub async fn handle(call: Call) -> Answer {

@@ -8,8 +8,8 @@ use coord::security::Principal;
 use coord::security::principal::USER;
 use protocol::ErrorCode;
 
+use crate::access::tokens;
 use crate::api::call::Call;
-use crate::security::tokens;
 
 /// The key by which tokens are made, if the client may have to do with them: it has said who it is, and not by a token.
 pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {

@@ -268,7 +268,7 @@ impl<'a> Asked<'a> {
     }
 
     fn has_lost_leader(&self, partition: &PartitionImage) -> bool {
-        self.call.shard.replication.lost_leaders.contains(partition.leader)
+        self.call.shard.replication.has_lost(partition.leader)
     }
 
     fn partition_error(&self, partition: &PartitionImage) -> ErrorCode {

@@ -12,7 +12,6 @@ use protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerId
 
 use crate::api::call::{Answer, Call};
 use crate::api::old_versions::producer_fenced;
-use crate::api::table::offers_transactions;
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
@@ -26,7 +25,6 @@ pub async fn handle(call: Call) -> Answer {
     let begun = match request.transactional_id.as_deref() {
         _ if !is_valid(&request) => Err(ErrorCode::INVALID_REQUEST),
         _ if let Err(refused) = authorized(&call, &request) => Err(refused),
-        Some(_) if !offers_transactions(call.shard.config()) => Err(ErrorCode::UNSUPPORTED_VERSION),
         None => {
             let next = call.shard.metadata.producer_ids.next(&call.shard).await;
             next.map(|id| Producer { id: id.0, epoch: 0 }).map_err(|error| error.code())

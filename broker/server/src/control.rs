@@ -1,0 +1,71 @@
+//! Serves the record path's calls to the control plane.
+
+use std::rc::Rc;
+
+use broker_engine::controller;
+use broker_engine::znodes::home;
+use broker_runtime as runtime;
+use bytes::Bytes;
+use coord::replica::AlterPartition;
+use coord::types::BrokerId;
+use coord::znode::words::{Addressee, Facts};
+use coord::znode::{Asked, ConnectionId};
+use futures::future::LocalBoxFuture;
+use protocol::ErrorCode;
+use protocol::messages::create_topics::CreatableTopic;
+use protocol::wire::Few;
+use storage::TopicIdPartition;
+
+use crate::api::coordinators::coordinator_topic;
+use crate::api::{self, own_requests};
+use crate::shard::{ControlPlane, Shard};
+use crate::zookeeper::{commands, words};
+
+pub(crate) struct Control;
+
+impl ControlPlane for Control {
+    fn propose_isr(&self, shard: &Rc<Shard>, id: TopicIdPartition, proposal: AlterPartition) {
+        controller::propose_isr(shard, id, proposal);
+    }
+
+    fn next_producer_id<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<i64, ErrorCode>> {
+        Box::pin(async move {
+            let next = shard.metadata.producer_ids.next(shard).await;
+            next.map(|id| id.0).map_err(|error| error.code())
+        })
+    }
+
+    fn create_catalog<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<(), ErrorCode>> {
+        Box::pin(coordinator_topic::ensure_catalog_topic(shard))
+    }
+
+    fn create_topic<'a>(
+        &self,
+        shard: &'a Rc<Shard>,
+        topic: CreatableTopic<'a>,
+    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), String>> {
+        Box::pin(own_requests::request_topic(shard, topic))
+    }
+
+    fn handle_forwarded(
+        &self,
+        shard: Rc<Shard>,
+        sender: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
+        Box::pin(async move { api::answer_for(&shard, sender, frame).await })
+    }
+
+    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, asked: Asked) {
+        runtime::spawn(async move {
+            // The tree is still borrowed by the caller.
+            runtime::wait_for_next_poll().await;
+            let outcome = commands::carry_out(&shard, &asked).await;
+            home::answered(&shard, connection, outcome);
+        });
+    }
+
+    fn znode_facts(&self, shard: &Shard, asked: Addressee) -> Facts {
+        words::facts(shard, asked)
+    }
+}

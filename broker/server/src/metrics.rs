@@ -1,0 +1,169 @@
+//! What a shard adds to the metrics: its own figures, and those of all that it has.
+
+use std::rc::Rc;
+
+use broker_engine::coordinators::follow;
+use broker_engine::transactions::lag;
+use broker_engine::{controller, replication};
+use broker_runtime::clock;
+use broker_runtime::metrics::Samples;
+use coord::group::GroupCoordinator;
+use coord::metadata::census::broker_census;
+use coord::transaction::TransactionCoordinator;
+use coord::znode::ZnodeCoordinator;
+use futures::future::LocalBoxFuture;
+use storage::TopicIdPartition;
+
+use crate::shard::Shard;
+use crate::shard::figures::ShardFigures;
+
+/// A shard's metrics, including those of topics and groups.
+pub fn figures(shard: &Rc<Shard>) -> LocalBoxFuture<'static, ShardFigures> {
+    let shard = Rc::clone(shard);
+    Box::pin(async move {
+        let mut figures = ShardFigures::default();
+        collect(&shard, &mut figures.samples);
+        let config = &shard.broker.config;
+        if config.topic_metrics_max > 0
+            && let Some(store) = shard.store.get()
+        {
+            figures.topics = shard.metrics.topics.figures(&shard.image(), store.sizes().into_iter());
+        }
+        if config.group_metrics_max > 0 {
+            let (lags, deleted) =
+                futures::future::join(lag::of_shard(&shard), lag::deleted_unfinished(&shard)).await;
+            figures.lags = lags;
+            for ((group, topic), count) in deleted.iter().take(config.group_metrics_max as usize) {
+                let help = "Deleted offsets that the share group has neither finished nor skipped yet.";
+                figures.samples.gauge(
+                    "broker_share_deleted_unfinished_records",
+                    help,
+                    &[("consumergroup", group), ("topic", topic)],
+                    *count as f64,
+                );
+            }
+        }
+        figures
+    })
+}
+
+fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
+    let number = shard.id.to_string();
+    let labels = [("shard", number.as_str())];
+    shard.metrics.collect(&number, samples);
+    if let Some(net) = shard.net.get() {
+        net.collect(&number, samples);
+    }
+    if let Some(store) = shard.store.get() {
+        broker_engine::metrics::storage::collect(&number, &store.stats(), shard.append_queue.len(), samples);
+        let (image, me) = (shard.image(), shard.broker_id());
+        let leader =
+            |id: TopicIdPartition| Some(image.topic_by_id(id.topic_id)?.partition(id.partition)?.leader);
+        let unstable = store.unstable_partitions().into_iter();
+        let led = unstable.filter(|partition| leader(partition.id) == Some(me));
+        shard.transactions.collect_unstable(&number, led, clock::wall_clock_ms(), samples);
+    }
+    let missing = follow::missing::<_, GroupCoordinator>(&**shard);
+    shard.groups.collect(&number, missing, samples);
+    shard.queues.collect(samples);
+    shard.remote.collect(&number, clock::monotonic_ms(), samples);
+    shard.transactions.collect(follow::missing::<_, TransactionCoordinator>(&**shard), samples);
+    shard.znodes.collect(&number, follow::missing::<_, ZnodeCoordinator>(&**shard), samples);
+    if shard.id == controller::CONTROLLER_SHARD {
+        samples.gauge(
+            "broker_share_sessions",
+            "Share consumers that fetch from this broker.",
+            &[],
+            shard.broker.share_sessions.count() as f64,
+        );
+        shard.broker.clock.collect(samples);
+        shard.token_keys.collect(samples);
+        let census = broker_census(&shard.image(), shard.broker_id(), &shard.live().topic_defaults);
+        replication::metrics::collect_census(&census, samples);
+    }
+    broker_engine::controller::metrics::collect(shard, samples);
+    shard.replication.replicas.counters.collect(samples);
+    if shard.broker.cluster.is_some() {
+        replication::metrics::collect_lags(&number, &**shard, samples);
+        shard.cluster.collect(&number, samples);
+    }
+    let mesh = shard.mesh.stats();
+    samples.counter("broker_mesh_calls_total", "Calls made to other shards.", &labels, mesh.calls);
+    samples.counter(
+        "broker_mesh_local_calls_total",
+        "Calls made to the same shard.",
+        &labels,
+        mesh.local_calls,
+    );
+    samples.counter(
+        "broker_mesh_messages_received_total",
+        "Calls and responses received from other shards.",
+        &labels,
+        mesh.received,
+    );
+    samples.counter(
+        "broker_mesh_wakes_total",
+        "Times the shard checked for messages from other shards.",
+        &labels,
+        mesh.wakes,
+    );
+    samples.counter(
+        "broker_mesh_wakes_sent_total",
+        "Calls and responses that had to wake a sleeping shard, by the shard that was woken.",
+        &labels,
+        shard.pulse.inbox().wakes(),
+    );
+    samples.gauge(
+        "broker_mesh_calls_in_flight",
+        "Calls to other shards awaiting a response.",
+        &labels,
+        mesh.in_flight as f64,
+    );
+    samples.gauge(
+        "broker_memory_budget_bytes",
+        "Memory limit for in-flight requests and responses, in bytes.",
+        &labels,
+        shard.budget.total_bytes() as f64,
+    );
+    samples.gauge(
+        "broker_memory_used_bytes",
+        "Memory used by in-flight requests and responses, in bytes.",
+        &labels,
+        shard.budget.used_bytes() as f64,
+    );
+    samples.counter(
+        "broker_memory_waits_total",
+        "Reads that waited for memory.",
+        &labels,
+        shard.budget.waits(),
+    );
+    samples.gauge(
+        "broker_requests_in_flight",
+        "Requests, cross-shard calls and disk operations in progress.",
+        &labels,
+        shard.pulse.in_flight() as f64,
+    );
+    let backend = [
+        ("event_loop", broker_runtime::EventLoop::current().name()),
+        ("file_io", shard.broker.file_access.name()),
+    ];
+    samples.gauge(
+        "broker_io_backend_info",
+        "Always 1, with the shard's event loop and file access as labels.",
+        &[&labels[..], &backend].concat(),
+        1.0,
+    );
+    samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, shard.pulse.turns());
+    samples.counter(
+        "broker_guard_wakes_total",
+        "Wakeups by the shard watchdog.",
+        &labels,
+        shard.pulse.guard_wakes(),
+    );
+    samples.counter(
+        "broker_guard_rescues_total",
+        "Wakeups by the shard watchdog after which stalled work resumed.",
+        &labels,
+        shard.pulse.guard_rescues(),
+    );
+}

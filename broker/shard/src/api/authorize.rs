@@ -1,0 +1,163 @@
+//! What a handler asks before it does something. The table of requests names the rights that each handler may ask for.
+
+use broker_engine::data::partitions::{self, TopicName};
+use coord::metadata::{MetadataImage, TopicImage};
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::quotas::QuotaKey;
+use coord::security::rate::Admission;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+
+use super::call::{Call, Right, RulesSource};
+use super::quotas::{self, MutationQuota};
+use crate::security::authorize::Authority;
+
+/// The error of a resource that may not be used.
+pub fn refusal(resource_type: ResourceType) -> ErrorCode {
+    match resource_type {
+        ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ResourceType::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        ResourceType::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        ResourceType::TransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ResourceType::DelegationToken | ResourceType::User => {
+            ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED
+        }
+    }
+}
+
+impl Call {
+    /// Asks the authorizer something, or several things.
+    pub fn ask<R>(&self, ask: impl FnOnce(Authority<'_>) -> R) -> R {
+        let (live, image) = (self.shard.live(), self.shard.image());
+        let rules = match &self.rules {
+            RulesSource::Local => live.authorizer.as_ref(),
+            RulesSource::Given(rules) => rules.as_ref(),
+        };
+        ask(Authority { rules, acls: &image.security().acls, session: &self.session })
+    }
+
+    /// Refuses what the client may not do, with the error of that type of resource.
+    pub fn check(
+        &self,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Result<(), ErrorCode> {
+        self.note_right(operation, resource_type);
+        let request = self.key.name();
+        let is_allowed = self.ask(|authority| match &self.connection {
+            Some(connection) => {
+                let allowed = &mut connection.allowed.borrow_mut();
+                authority.still_allows(allowed, request, operation, resource_type, name)
+            }
+            None => authority.allows(request, operation, resource_type, name),
+        });
+        is_allowed.then_some(()).ok_or_else(|| refusal(resource_type))
+    }
+
+    /// The same for something that is done to the cluster as a whole.
+    pub fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether the client hears of a resource: what is refused is left out, and not told of.
+    pub fn shows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        self.note_right(operation, resource_type);
+        self.ask(|authority| authority.shows(operation, resource_type, name))
+    }
+
+    /// What the client may do with a resource, as bits.
+    pub fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+        self.ask(|authority| authority.operations(resource_type, name))
+    }
+
+    /// Notes that the client has used something that may have a quota, and does not read it for a while if that was too much. Returns the throttle
+    /// time in milliseconds: the longer of this quota's and that of `request_percentage`.
+    pub fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
+        if !self.has_quotas() {
+            return 0;
+        }
+        let wait_ms = quotas::charge(&self.shard, &self.session, &self.client_id(), key, amount);
+        self.pause(i32::try_from(wait_ms).unwrap_or(i32::MAX));
+        self.throttle_time_ms.get()
+    }
+
+    /// The most that one answer to the client may bring.
+    pub fn most_at_once(&self) -> usize {
+        match self.has_quotas() {
+            true => quotas::most_at_once(&self.shard, &self.session, &self.client_id()),
+            false => usize::MAX,
+        }
+    }
+
+    /// Whether there may be some for the client: nodes and operators have none.
+    fn has_quotas(&self) -> bool {
+        !self.session.is_node && !self.shard.image().security().quotas.is_empty()
+    }
+
+    /// The client's `controller_mutation_rate` (KIP-599), if it has one. From version `strict_from` on, mutations over the quota are rejected.
+    pub fn mutation_quota(&self, strict_from: i16) -> Option<MutationQuota> {
+        if !self.has_quotas() {
+            return None;
+        }
+        MutationQuota::find(&self.shard, &self.session, &self.client_id(), self.version >= strict_from)
+    }
+
+    /// Charges one mutation per topic, given as its number of partitions, and pauses the connection for the throttle time.
+    pub async fn charge_mutations(&self, quota: MutationQuota, partitions: Vec<usize>) -> Admission {
+        let admission = quota.charge(&self.shard, partitions).await;
+        self.pause(admission.throttle_time_ms);
+        admission
+    }
+
+    /// Stops reading from the client's connection, if it is connected to this node, and has the response say so (KIP-219).
+    pub fn pause(&self, throttle_time_ms: i32) {
+        self.throttle_time_ms.set(self.throttle_time_ms.get().max(throttle_time_ms));
+        if let Some(connection) = &self.connection {
+            connection.pause(throttle_time_ms.into());
+        }
+    }
+
+    /// Finds a topic to which something is to be done. Whether it exists is told to those only who may do that.
+    pub fn find_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        operation: Operation,
+        name: TopicName<'_>,
+    ) -> Result<&'i TopicImage, ErrorCode> {
+        match name {
+            TopicName::Name(text) => {
+                self.check(operation, ResourceType::Topic, text)?;
+                partitions::find_topic(image, name)
+            }
+            TopicName::Id(_) => {
+                let topic = partitions::find_topic(image, name)?;
+                self.check(operation, ResourceType::Topic, &topic.name)?;
+                Ok(topic)
+            }
+        }
+    }
+
+    /// Finds a topic whose records the client may read.
+    pub fn find_readable_topic<'i>(
+        &self,
+        image: &'i MetadataImage,
+        name: TopicName<'_>,
+    ) -> Result<&'i TopicImage, ErrorCode> {
+        let topic = self.find_topic(image, Operation::Read, name)?;
+        // Their records hold every znode or schema, whatever its ACLs, and the secret behind session passwords.
+        if matches!(&*topic.name, coord::names::ZNODES_TOPIC | coord::names::SCHEMAS_TOPIC) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        Ok(topic)
+    }
+
+    /// The table of requests says what each of them needs: a handler that asks for something else makes it wrong.
+    fn note_right(&self, operation: Operation, resource_type: ResourceType) {
+        debug_assert!(
+            self.served.needs.contains(&Right { operation, resource_type }),
+            "the row of {} lacks {operation} on {resource_type}",
+            self.key.name()
+        );
+    }
+}

@@ -1,0 +1,365 @@
+//! Produce (key 0): record batches into partition logs, acknowledged when they are durable.
+//!
+//! The work that must keep a connection's order (validation, offsets, journal) happens in the first poll of
+//! [`handle`], which the connection does at receipt; only the wait for the journal's sync comes after it, and the request's memory is free by then.
+//! Partitions of another shard cross the mesh together, their records as slices of the frame.
+//!
+//! Source: KIP-98 (idempotence), KIP-467 (record errors), KIP-516 (topic ids), KIP-951 (leader hints),
+//! `kafka.server.ReplicaManager.appendRecords`.
+
+use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_engine::data::append::{AppendResult, AppendRules, PartitionAppend};
+use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use broker_engine::rejections::AppendFailure;
+use broker_engine::transactions::append::TransactionalClient;
+use broker_runtime::clock::monotonic_ms;
+use broker_runtime::placement::ShardId;
+use coord::security::quotas::QuotaKey;
+use coord::security::{Operation, ResourceType};
+use futures::FutureExt;
+use futures::future::{Either, join_all};
+use protocol::ErrorCode;
+use protocol::messages::produce::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
+};
+use protocol::records::BatchView;
+use protocol::wire::{Few, Records};
+use uuid::Uuid;
+
+use super::leader_hints::LeaderHints;
+use super::old_produce;
+use crate::api::call::{Answer, Call, Refusal};
+use crate::api::old_versions::storage_error;
+use crate::net::DispatchOutcome;
+use crate::shard::Shard;
+
+/// Before it producers sent message sets.
+const FIRST_VERSION_WITH_BATCHES: i16 = 3;
+const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 4;
+const FIRST_VERSION_WITH_ZSTD: i16 = 7;
+const FIRST_VERSION_WITH_LEADER_HINTS: i16 = 10;
+const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
+const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+
+/// Appends, and answers as `acks` asks.
+pub async fn handle(mut call: Call) -> Answer {
+    let mut converted = match call.version >= FIRST_VERSION_WITH_BATCHES {
+        true => None,
+        false => Some(old_produce::convert(&mut call).boxed_local().await?),
+    };
+    let request: ProduceRequest<'_> = call.decode()?;
+    if request.transactional_id.is_none() && has_transactional_records(&request) {
+        // In a log it would be part of a transaction that nobody ends.
+        let refused = AppendFailure::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+        return refuse_all(&call, &request, refused);
+    }
+    if let Some(id) = request.transactional_id.as_deref()
+        && let Err(refused) = call.check(Operation::Write, ResourceType::TransactionalId, id)
+    {
+        return refuse_all(&call, &request, AppendFailure::new(refused));
+    }
+    let wait_until_durable = match request.acks {
+        0 => false,
+        1 | -1 => true,
+        _ => return refuse_all(&call, &request, AppendFailure::new(ErrorCode::INVALID_REQUIRED_ACKS)),
+    };
+    let client = request.transactional_id.as_deref().map(|id| TransactionalClient {
+        transactional_id: id.to_owned(),
+        not_in_transaction: match call.version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE {
+            true => ErrorCode::TRANSACTION_ABORTABLE,
+            false => ErrorCode::INVALID_TXN_STATE,
+        },
+    });
+    let rules = AppendRules {
+        allow_zstd: call.version >= FIRST_VERSION_WITH_ZSTD,
+        wait_until_durable,
+        acks_all: request.acks == -1,
+        timeout: Duration::from_millis(request.timeout_ms.max(0).unsigned_abs().into()),
+        transaction_version: if call.version >= FIRST_VERSION_THAT_ADDS_PARTITIONS { 2 } else { 0 },
+    };
+    let (routed, names) = route(&call, &request);
+    let appending = append(&call, routed, rules, client);
+    converted.iter_mut().for_each(old_produce::Converted::is_appended);
+    let mut response = response_without_results(&request);
+    response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
+    // The records are in the journal's buffer by now: while they are being synced, the next request can be received where they were.
+    call.let_go_of_frame();
+    let mut results = appending.await;
+    if let Some(converted) = converted {
+        converted.explain(&mut results);
+    }
+    let failed = results.iter().filter(|result| result.is_err()).count();
+    call.shard.metrics.failed_produce_requests.add(failed as u64);
+    if !wait_until_durable {
+        return match results.into_iter().find_map(Result::err) {
+            Some(failure) => Err(unanswered(&failure)),
+            None => Ok(DispatchOutcome::NoResponse),
+        };
+    }
+    fill_in(&call, &mut response, &names, results);
+    call.respond(&response)
+}
+
+/// A producer that wants no answer learns of an error by losing its connection.
+fn unanswered(failure: &AppendFailure) -> Refusal {
+    Refusal::new(format!("produce with acks=0 failed: {}", failure.code))
+}
+
+/// Whether a batch says that it belongs to a transaction.
+fn has_transactional_records(request: &ProduceRequest<'_>) -> bool {
+    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    partitions.filter_map(|data| data.records.as_ref()).any(|records| match records {
+        Records::Borrowed(bytes) => BatchView::parse(bytes).is_ok_and(|batch| batch.is_transactional()),
+        _ => false,
+    })
+}
+
+/// The answer to a request of which nothing is appended.
+fn refuse_all(call: &Call, request: &ProduceRequest<'_>, why: AppendFailure) -> Answer {
+    if request.acks == 0 {
+        return Err(unanswered(&why));
+    }
+    let named = request.topic_data.iter().filter(|_| !has_topic_ids(call.version));
+    let names: Few<Arc<str>> = named.map(|topic| topic.name.as_ref().into()).collect();
+    let mut response = response_without_results(request);
+    fill_in(call, &mut response, &names, std::iter::repeat_with(|| Err(why.clone())));
+    call.respond(&response)
+}
+
+/// Appends every partition's batch on its owner; results are in the order of the request. What has to keep its order has happened when this returns.
+fn append(
+    call: &Call,
+    routed: Few<Routed>,
+    rules: AppendRules,
+    client: Option<TransactionalClient>,
+) -> impl Future<Output = Few<AppendResult>> + use<> {
+    match only_owner(&routed) {
+        Some(owner) => {
+            let appends =
+                routed.into_iter().filter_map(|routed| routed.ok().map(|(_, append)| append)).collect();
+            Either::Left(append_on(call, owner, appends, rules, client))
+        }
+        None => Either::Right(append_apart(call, routed, rules, client)),
+    }
+}
+
+/// The shard that owns all partitions, if it is one and none of them is refused already.
+fn only_owner(routed: &[Routed]) -> Option<ShardId> {
+    let mut owners = routed.iter().map(|routed| routed.as_ref().ok().map(|(owner, _)| *owner));
+    let first = owners.next()??;
+    owners.all(|owner| owner == Some(first)).then_some(first)
+}
+
+/// Appends what different shards own or was refused already.
+fn append_apart(
+    call: &Call,
+    routed: Few<Routed>,
+    rules: AppendRules,
+    client: Option<TransactionalClient>,
+) -> impl Future<Output = Few<AppendResult>> + use<> {
+    let mut results = Few::with_capacity(routed.len());
+    let mut appends = Vec::with_capacity(routed.len());
+    for (place, routed) in routed.into_iter().enumerate() {
+        match routed {
+            Ok((owner, append)) => {
+                appends.push((owner, (place, append)));
+                // Replaced below: every owner answers for all that it was given.
+                results.push(Err(AppendFailure::new(ErrorCode::UNKNOWN_SERVER_ERROR)));
+            }
+            Err(failure) => results.push(Err(failure)),
+        }
+    }
+    let calls = partitions::by_owner(appends).into_iter().map(|(owner, group)| {
+        let (places, appends): (Vec<usize>, Few<PartitionAppend>) = group.into_iter().unzip();
+        let answer = append_on(call, owner, appends, rules, client.clone());
+        async move { (places, answer.await) }
+    });
+    // All of them begin now, not when they are awaited.
+    let calls: Vec<_> = calls.collect();
+    async move {
+        for (places, group) in join_all(calls).await {
+            for (place, result) in places.into_iter().zip(group) {
+                results[place] = result;
+            }
+        }
+        results
+    }
+}
+
+/// Begins the appends on their owner.
+fn append_on(
+    call: &Call,
+    owner: ShardId,
+    appends: Few<PartitionAppend>,
+    rules: AppendRules,
+    client: Option<TransactionalClient>,
+) -> impl Future<Output = Few<AppendResult>> + use<> {
+    call.note_call(owner);
+    let mesh = &call.shard.mesh;
+    let append =
+        move |shard: &Rc<Shard>| super::validated_append::append_all(shard, appends, rules, client.as_ref());
+    if owner == call.shard.id {
+        // What has to keep its order has happened when `append_all` returns, so the mesh need not poll ahead.
+        mesh.note_local_call();
+        return Either::Left(append(&call.shard));
+    }
+    Either::Right(mesh.call(owner, append))
+}
+
+type Routed = Result<(ShardId, PartitionAppend), AppendFailure>;
+
+/// Where each partition's batch goes; and the topics' names if the request has names, shared with the metadata for those that there are.
+fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str>>) {
+    let image = call.shard.image();
+    let mut names = Few::new();
+    let mut routed =
+        Few::with_capacity(request.topic_data.iter().map(|topic| topic.partition_data.len()).sum());
+    for topic_data in &request.topic_data {
+        let name = topic_name(call.version, &topic_data.name, topic_data.topic_id);
+        let topic = call.find_topic(&image, Operation::Write, name);
+        if let TopicName::Name(name) = name {
+            names.push(topic.map_or_else(|_| name.into(), |topic| Arc::clone(&topic.name)));
+        }
+        let topic = topic.and_then(|topic| {
+            if topic.is_internal() { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(topic) }
+        });
+        for data in &topic_data.partition_data {
+            let led = topic.and_then(|topic| partitions::find_led(&call.shard, topic, data.index));
+            let stage = || partition_append(call, led.map_err(AppendFailure::new)?, data);
+            routed.push(match &data.records {
+                // A client without permission for the topic must not remove another one's rejection.
+                Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
+                    call.shard.broker.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
+                }
+                _ => stage(),
+            });
+        }
+    }
+    (routed, names)
+}
+
+fn partition_append(call: &Call, led: LedPartition, data: &PartitionProduceData<'_>) -> Routed {
+    let records = match &data.records {
+        Some(Records::Borrowed(bytes)) if !bytes.is_empty() => call.share(bytes),
+        _ => {
+            let message = "A produce request must contain exactly one record batch per partition.";
+            return Err(AppendFailure::explained(ErrorCode::INVALID_RECORD, message));
+        }
+    };
+    Ok((led.owner, PartitionAppend { id: led.id, leader_epoch: led.leader_epoch, records, verdict: None }))
+}
+
+fn has_topic_ids(version: i16) -> bool {
+    version >= FIRST_VERSION_WITH_TOPIC_IDS
+}
+
+fn topic_name(version: i16, name: &str, id: Uuid) -> TopicName<'_> {
+    if has_topic_ids(version) { TopicName::Id(id) } else { TopicName::Name(name) }
+}
+
+/// The answer as far as the request says it, but for names: a row for each partition. It borrows nothing, because the request goes first.
+fn response_without_results<'a>(request: &ProduceRequest<'_>) -> ProduceResponse<'a> {
+    let topics = request.topic_data.iter().map(|topic| TopicProduceResponse {
+        topic_id: topic.topic_id,
+        partition_responses: topic
+            .partition_data
+            .iter()
+            .map(|data| PartitionProduceResponse { index: data.index, ..Default::default() })
+            .collect(),
+        ..Default::default()
+    });
+    ProduceResponse { responses: topics.collect(), ..Default::default() }
+}
+
+/// Gives the topics their names, if there are any, and every row its result; both are in the order of the request.
+fn fill_in<'a>(
+    call: &Call,
+    response: &mut ProduceResponse<'a>,
+    names: &'a [Arc<str>],
+    results: impl IntoIterator<Item = AppendResult>,
+) {
+    let image = call.shard.image();
+    let mut hints = LeaderHints::new(&image, call.shard.broker_id(), call.listener());
+    let mut results = results.into_iter();
+    for (place, topic) in response.responses.iter_mut().enumerate() {
+        topic.name = names.get(place).map(|name| name.as_ref().into()).unwrap_or_default();
+        let name = topic_name(call.version, &topic.name, topic.topic_id);
+        for row in &mut topic.partition_responses {
+            *row = partition_response(row.index, results.next().expect("one result per partition"));
+            let knows_storage_errors = call.version >= FIRST_VERSION_WITH_STORAGE_ERRORS;
+            row.error_code = storage_error(ErrorCode(row.error_code), knows_storage_errors).code();
+            if call.version >= FIRST_VERSION_WITH_LEADER_HINTS
+                && let Some((leader, epoch)) = hints.leader_of(name, row.index, ErrorCode(row.error_code))
+            {
+                let (leader_id, leader_epoch) = (leader.0, epoch.0);
+                row.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+            }
+        }
+    }
+    let node_endpoints = hints.endpoints().into_iter().map(|endpoint| NodeEndpoint {
+        node_id: endpoint.id.0,
+        host: endpoint.host.into(),
+        port: endpoint.port,
+        rack: endpoint.rack.map(Into::into),
+        ..Default::default()
+    });
+    response.node_endpoints = node_endpoints.collect();
+}
+
+fn partition_response(index: i32, result: AppendResult) -> PartitionProduceResponse<'static> {
+    match result {
+        Ok(success) => PartitionProduceResponse {
+            index,
+            base_offset: success.base_offset,
+            log_append_time_ms: success.log_append_time_ms,
+            log_start_offset: success.log_start_offset,
+            ..Default::default()
+        },
+        Err(failure) => PartitionProduceResponse {
+            index,
+            error_code: failure.code.code(),
+            base_offset: -1,
+            error_message: failure.message.map(Into::into),
+            record_errors: failure
+                .record_errors
+                .into_iter()
+                .map(|error| BatchIndexAndErrorMessage {
+                    batch_index: error.batch_index,
+                    batch_index_error_message: Some(error.message.into()),
+                    ..Default::default()
+                })
+                .collect(),
+            ..Default::default()
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker_engine::data::append::AppendSuccess;
+    use protocol::records::RecordError;
+    use protocol::{Message, frame::encode_response};
+
+    #[test]
+    fn successes_and_failures_can_be_encoded_in_every_version_that_is_answered() {
+        for version in ProduceResponse::VERSIONS {
+            let success = AppendSuccess { base_offset: 4, log_append_time_ms: 5, log_start_offset: 1 };
+            let bad_record = RecordError { batch_index: 2, message: "no key".into() };
+            let failure = AppendFailure {
+                record_errors: vec![bad_record],
+                ..AppendFailure::explained(ErrorCode::INVALID_RECORD, "bad records")
+            };
+            let rows = vec![partition_response(0, Ok(success)), partition_response(1, Err(failure))];
+            let topic = TopicProduceResponse { partition_responses: rows.into(), ..Default::default() };
+            let response = ProduceResponse { responses: Few::one(topic), ..Default::default() };
+            assert!(encode_response(1, &response, version).is_ok(), "version {version}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The feature and permission checks of share group requests.
+
+use std::borrow::Cow;
+
+use broker_engine::data::partitions::{self, LedPartition, TopicName};
+use coord::security::{Operation, ResourceType};
+use coord::share::SHARE_VERSION;
+use protocol::ErrorCode;
+use storage::TopicIdPartition;
+
+use crate::api::call::Call;
+
+/// Checks that share groups are enabled, and that the client has the permission on the group.
+pub fn check_group(call: &Call, operation: Operation, group_id: &str) -> Result<(), ErrorCode> {
+    if call.shard.image().features().get(SHARE_VERSION).is_none_or(|level| *level < 1) {
+        return Err(ErrorCode::UNSUPPORTED_VERSION);
+    }
+    call.check(operation, ResourceType::Group, group_id)
+}
+
+/// The same for an admin request, which has its own error for an empty id.
+pub fn check_named_group(call: &Call, operation: Operation, group_id: &str) -> Result<(), ErrorCode> {
+    check_group(call, operation, group_id)?;
+    if group_id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
+}
+
+/// A partition that the client may read and this broker leads.
+pub(super) fn find_led(call: &Call, id: TopicIdPartition) -> Result<LedPartition, ErrorCode> {
+    let image = call.shard.image();
+    let topic = call.find_readable_topic(&image, TopicName::Id(id.topic_id))?;
+    partitions::find_led(&call.shard, topic, id.partition.0)
+}
+
+/// The error code and message of a response.
+pub fn error_fields(error: Option<ErrorCode>) -> (i16, Option<Cow<'static, str>>) {
+    (error.map_or(0, ErrorCode::code), error.map(|code| code.message().into()))
+}

@@ -1,0 +1,118 @@
+//! What ShareFetch and ShareAcknowledge have in common: the session, and acknowledgements.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use broker_engine::node::share_sessions::{CLOSE, Holder, Session, SessionKey};
+use broker_engine::share::acknowledge;
+use broker_runtime::join_all;
+use broker_runtime::placement::ShardId;
+use coord::config::group::GroupOverrides;
+use coord::security::Operation;
+use coord::share::Acknowledgements;
+use futures::future::select;
+use protocol::ErrorCode;
+use storage::TopicIdPartition;
+use uuid::Uuid;
+
+use super::access;
+use crate::api::call::Call;
+use crate::shard::Shard;
+
+/// As many as a broker can have.
+const PARTITIONS_MAX: usize = 100_000;
+/// The length of a UUID.
+const MEMBER_ID_BYTES_MAX: usize = 36;
+/// Runs of one acknowledgement type in a request. Each takes a byte there, and 24 in memory.
+const RUNS_MAX: usize = 1 << 18;
+
+/// Checks a request that names `partitions` partitions.
+pub(super) fn key(
+    call: &Call,
+    group_id: Option<&str>,
+    member_id: Option<&str>,
+    partitions: usize,
+) -> Result<SessionKey, ErrorCode> {
+    let group_id = group_id.ok_or(ErrorCode::INVALID_REQUEST)?;
+    access::check_group(call, Operation::Read, group_id)?;
+    let member_id =
+        member_id.filter(|id| (1..=MEMBER_ID_BYTES_MAX).contains(&id.len()) && partitions <= PARTITIONS_MAX);
+    Ok((group_id.to_owned(), member_id.ok_or(ErrorCode::INVALID_REQUEST)?.to_owned()))
+}
+
+/// Opens a session that ends with the request's connection at the latest.
+pub(super) fn open(
+    call: &Call,
+    key: SessionKey,
+    partitions: &[TopicIdPartition],
+) -> Result<Session, ErrorCode> {
+    let closed = call.connection.as_ref().ok_or(ErrorCode::INVALID_REQUEST)?.closed();
+    let (session, ended) = call.shard.broker.share_sessions.open(&key, partitions)?;
+    let (shard, mut watched) = (Rc::clone(&call.shard), session.clone());
+    watched.partitions = Arc::default();
+    broker_runtime::spawn(async move {
+        select(pin!(closed), ended).await;
+        // A delivery that this broker's shutdown ends is not the consumer's failure.
+        if shard.broker.share_sessions.disconnected(&key, &watched) && !*shard.is_draining.borrow() {
+            release_all(&shard, &watched.holder);
+        }
+    });
+    Ok(session)
+}
+
+fn release_all(shard: &Shard, holder: &Arc<Holder>) {
+    for owner in (0..shard.count()).map(ShardId) {
+        let holder = Arc::clone(holder);
+        shard.mesh.tell(owner, move |shard| acknowledge::release_all(&**shard, &holder));
+    }
+}
+
+/// Applies acknowledgements, of which `None` stands for invalid ones, and then ends a closed session. The future has each partition's error.
+pub(super) fn acknowledge(
+    call: &Call,
+    session: &Session,
+    epoch: i32,
+    acks: &mut dyn Iterator<Item = (TopicIdPartition, Option<Acknowledgements>)>,
+) -> impl Future<Output = Vec<(TopicIdPartition, Option<ErrorCode>)>> + use<> {
+    let (mut unique, mut runs) = (BTreeMap::new(), 0);
+    for (id, acks) in acks {
+        runs += acks.as_ref().map_or(0, Acknowledgements::run_count);
+        unique.entry(id).and_modify(|repeated| *repeated = None).or_insert(acks.filter(|_| runs <= RUNS_MAX));
+    }
+    let outcomes = join_all(unique.into_iter().map(|(id, acks)| {
+        let sent = acks.ok_or(ErrorCode::INVALID_REQUEST).and_then(|acks| {
+            let (owner, holder) = (access::find_led(call, id)?.owner, Arc::clone(&session.holder));
+            call.note_call(owner);
+            Ok(call.shard.mesh.call(owner, move |shard| acknowledge::apply(shard, &holder, id, &acks)))
+        });
+        async move {
+            match sent {
+                Ok(durable) => (id, durable.await.err()),
+                Err(code) => (id, Some(code)),
+            }
+        }
+    }));
+    if epoch == CLOSE {
+        release_all(&call.shard, &session.holder);
+    }
+    outcomes
+}
+
+pub(super) fn lock_duration_ms(shard: &Shard, group_id: Option<&str>) -> i32 {
+    let own = GroupOverrides::of(shard.image().group_configs(group_id.unwrap_or_default()));
+    own.number("share.record.lock.duration.ms", shard.groups.config())
+}
+
+/// Groups sorted rows by topic.
+pub fn by_topic<T>(rows: impl IntoIterator<Item = (TopicIdPartition, T)>) -> Vec<(Uuid, Vec<T>)> {
+    let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
+    for (id, row) in rows {
+        match topics.last_mut().filter(|(topic_id, _)| *topic_id == id.topic_id) {
+            Some((_, rows)) => rows.push(row),
+            None => topics.push((id.topic_id, vec![row])),
+        }
+    }
+    topics
+}

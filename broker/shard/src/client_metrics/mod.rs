@@ -1,0 +1,13 @@
+//! The metrics that clients push (KIP-714). Shards only admit and queue a push; the admin thread decodes and keeps it.
+//!
+//! - `series`: turns untrusted points into Prometheus series;
+//! - `store`: the last values of each client instance, within a memory limit;
+//! - `collector`: the queue between the shards and the store.
+
+mod collector;
+mod series;
+mod store;
+
+pub use collector::{Collector, Jobs};
+pub use store::Push;
+pub use store::{InstanceInfo, InstanceReport, Store};

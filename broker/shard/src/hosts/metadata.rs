@@ -1,0 +1,208 @@
+//! A shard as the host of the metadata that it follows, and of its node's part in the quorum.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use broker_config::identity::{self, Identity};
+use broker_engine::controller::{ControllerError, ControllerHost, ShardMetadata};
+use broker_engine::coordinators::groups::Groups;
+use broker_engine::coordinators::kinds::{self, Change};
+use broker_engine::links::ClusterHost;
+use broker_engine::metadata::shard_image::ShardImage;
+use broker_engine::metadata::{MetadataHost, follow, table};
+use broker_engine::znodes::home;
+use broker_transport::cluster::{Cluster, Link, Purpose};
+use bytes::Bytes;
+use coord::config::{ReplicationConfig, TopicDefaults, log_config, replication_config};
+use coord::group::GroupCoordinator;
+use coord::metadata::{MetadataImage, MetadataRecord};
+use coord::replica::ReplicaConfig;
+use coord::transaction::TransactionCoordinator;
+use coord::types::BrokerId;
+use coord::znode::ZnodeCoordinator;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::wire::Few;
+use storage::LogConfig;
+use storage::data_dir::{self, FormatVersion};
+use storage::disk::{DirectDisk, FileSystemSpace, file_system_space};
+use storage::store::CommitEvent;
+use uuid::Uuid;
+
+use super::replication;
+use crate::shard::{Shard, live};
+
+impl MetadataHost for Shard {
+    fn shard_image(&self) -> &ShardImage {
+        &self.metadata.image
+    }
+
+    fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig {
+        log_config(topic_configs, &self.live().topic_defaults)
+    }
+
+    fn replication_config(&self, topic_configs: &BTreeMap<String, String>) -> ReplicationConfig {
+        replication_config(topic_configs, &self.live().topic_defaults)
+    }
+
+    fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig {
+        replication::replica_config(self, broker_epoch)
+    }
+
+    fn groups(&self) -> &Groups<Shard> {
+        &self.groups
+    }
+
+    /// Whoever adds a kind of coordinators adds it here.
+    fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
+        kinds::tell::<_, GroupCoordinator>(self, change);
+        kinds::tell::<_, TransactionCoordinator>(self, change);
+        kinds::tell::<_, ZnodeCoordinator>(self, change);
+        kinds::tell::<_, coord::remote::Catalog>(self, change);
+        home::leadership_changed(self);
+    }
+
+    fn records_taken(&self) {
+        self.http.policy_changed();
+    }
+
+    fn configs_changed(self: &Rc<Self>) {
+        live::refresh(self);
+    }
+
+    fn note_commit(&self, event: CommitEvent<'_>) {
+        self.metrics.commits.note(event);
+    }
+}
+
+impl ClusterHost for Shard {
+    fn cluster(&self) -> &Rc<Cluster> {
+        &self.cluster
+    }
+}
+
+impl ControllerHost for Shard {
+    fn metadata(&self) -> &ShardMetadata<Self> {
+        &self.metadata
+    }
+
+    fn with_topic_defaults<R>(&self, f: impl FnOnce(&TopicDefaults) -> R) -> R {
+        f(&self.live().topic_defaults)
+    }
+
+    fn random_bits(&self) -> u64 {
+        broker_runtime::random_bits()
+    }
+
+    fn accept_links(&self, purpose: Purpose, handler: impl Fn(Rc<Link>) + 'static) {
+        self.cluster.serve(purpose, handler);
+    }
+
+    fn known_cluster_id(&self) -> Uuid {
+        self.cluster.cluster_id()
+    }
+
+    fn set_cluster_id(&self, cluster_id: Uuid) {
+        self.cluster.know(cluster_id);
+    }
+
+    async fn wait_for_caller(&self) -> Option<coord::types::BrokerId> {
+        let info = self.broker.cluster.as_ref()?;
+        // An attempt from before this host was reachable may have to fail first.
+        broker_runtime::sleep(2 * broker_transport::cluster::BACKOFF_MAX).await;
+        info.first_caller.get().copied()
+    }
+
+    fn read_identity(&self) -> io::Result<Option<Identity>> {
+        identity::read(self.broker.data_dir())
+    }
+
+    fn write_identity(&self, identity: &Identity) -> io::Result<()> {
+        identity::write(self.broker.data_dir(), identity)
+    }
+
+    fn data_dirs(&self) -> Vec<&Path> {
+        self.broker.data_dirs.paths().collect()
+    }
+
+    fn is_primary_outdated(&self) -> bool {
+        self.broker.data_dirs.is_primary_outdated
+    }
+
+    fn disk_space(&self) -> Option<FileSystemSpace> {
+        let spaces: Vec<_> =
+            self.broker.data_dirs.paths().map(|path| file_system_space(path).ok()).collect::<Option<_>>()?;
+        // New replicas are spread evenly, so the fullest disk sets the limit.
+        let least_available = spaces.iter().map(|space| space.available_bytes).min()?;
+        let total_bytes = spaces.iter().map(|space| space.total_bytes).sum();
+        Some(FileSystemSpace {
+            total_bytes,
+            available_bytes: least_available.saturating_mul(spaces.len() as u64),
+        })
+    }
+
+    fn raise_format_version(&self, version: FormatVersion) -> io::Result<()> {
+        self.broker.data_dirs.paths().try_for_each(|path| data_dir::raise_format(path, version))
+    }
+
+    fn take_records(
+        self: &Rc<Self>,
+        records: Arc<[MetadataRecord]>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move {
+            follow::take_records(&shard, &records).await?;
+            home::metadata_changed(&shard);
+            Ok(())
+        }
+        .boxed_local()
+    }
+
+    fn drop_topics(
+        self: &Rc<Self>,
+        next: Arc<MetadataImage>,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move { follow::drop_topics(&shard, &next).await }.boxed_local()
+    }
+
+    fn take_image(
+        self: &Rc<Self>,
+        image: MetadataImage,
+    ) -> LocalBoxFuture<'static, Result<(), ControllerError>> {
+        let shard = Rc::clone(self);
+        async move {
+            follow::take_image(&shard, image).await?;
+            home::metadata_changed(&shard);
+            Ok(())
+        }
+        .boxed_local()
+    }
+
+    fn remove_deleted(
+        self: &Rc<Self>,
+        disk: DirectDisk,
+    ) -> LocalBoxFuture<'static, Result<(), broker_engine::node::Error>> {
+        let shard = Rc::clone(self);
+        async move {
+            for (position, path) in shard.broker.data_dirs.paths().enumerate() {
+                table::remove_deleted(&shard, &disk, position, path).await.map_err(|error| {
+                    broker_engine::node::Error::storage(position, "cannot remove deleted partitions", &error)
+                })?;
+            }
+            Ok(())
+        }
+        .boxed_local()
+    }
+
+    fn handle_forwarded(
+        self: &Rc<Self>,
+        asker: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>> {
+        self.control.handle_forwarded(Rc::clone(self), asker, frame)
+    }
+}

@@ -1,0 +1,11 @@
+//! Implements the engine's host traits for the shard. `lifecycle` opens and closes its logs.
+
+mod data;
+mod groups;
+mod lifecycle;
+mod metadata;
+mod remote;
+mod replication;
+mod share;
+mod transactions;
+mod znodes;

@@ -1,0 +1,219 @@
+//! A shard of the broker as the host of its replicas.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use broker_engine::coordinators::kinds::Change;
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::partitions::by_owner;
+use broker_engine::links::connect;
+use broker_engine::logs::Store;
+use broker_engine::metadata::{self, MetadataHost};
+use broker_engine::replication::links::{self, Inbound, InboundLinks};
+use broker_engine::replication::throttle::{self, Ends};
+use broker_engine::replication::{
+    Host, LinkedHost, PartitionAppends, PartitionReply, Replicas, Route, storing,
+};
+use broker_runtime::placement::ShardId;
+use broker_runtime::{self as runtime, clock, join_all};
+use broker_transport::cluster::{Backoff, Link, Purpose};
+use coord::config::throttle::{is_follower_throttled, is_leader_throttled};
+use coord::planted::Planted;
+use coord::replica::{AlterPartition, ReplicaConfig, Role};
+use coord::types::BrokerId;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use storage::disk::DirectDisk;
+use storage::{MonotonicMs, TopicIdPartition, WallClockMs};
+
+use crate::shard::{Shard, lost_leaders};
+
+const LOGGER: &str = "broker::shard::replication";
+
+/// Of all shards: links of one leader may come to this and that one.
+static NEXT_LINK: AtomicU64 = AtomicU64::new(0);
+
+impl Host for Shard {
+    type Disk = DirectDisk;
+
+    fn store(&self) -> &Store {
+        Shard::store(self)
+    }
+
+    fn replicas(&self) -> &Replicas<DirectDisk> {
+        &self.replication.replicas
+    }
+
+    fn now_ms(&self) -> MonotonicMs {
+        clock::monotonic_ms()
+    }
+
+    fn wall_clock_ms(&self) -> WallClockMs {
+        clock::wall_clock_ms()
+    }
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+        runtime::spawn_boxed(task);
+    }
+
+    fn throttled(&self, id: &TopicIdPartition, follower: BrokerId) -> Ends<bool> {
+        let image = self.image();
+        let Some(topic) = image.topic_by_id(id.topic_id) else { return Ends::default() };
+        Ends {
+            leader: is_leader_throttled(&topic.configs, id.partition, self.broker_id()),
+            follower: is_follower_throttled(&topic.configs, id.partition, follower),
+        }
+    }
+
+    fn throttled_rates(&self, follower: BrokerId) -> Ends<u64> {
+        throttle::rates(&self.image(), self.broker_id(), follower, self.count())
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        runtime::sleep(duration).boxed_local()
+    }
+
+    fn timeout<F: Future>(&self, limit: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+        runtime::timeout(limit, future)
+    }
+
+    fn reply(&self, route: Route, replies: Vec<PartitionReply>) {
+        at_home(self, route, move |inbound| inbound.reply(replies));
+    }
+
+    fn break_link(&self, route: Route) {
+        at_home(self, route, |inbound| inbound.close());
+    }
+
+    fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition) {
+        self.control.propose_isr(self, id, proposal);
+    }
+
+    fn follower_appeared(self: &Rc<Self>, follower: BrokerId) {
+        runtime::spawn(links::serve_follower(Rc::clone(self), follower));
+    }
+
+    fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
+        let image = self.image();
+        let Some(topic) = image.topic_by_id(id.topic_id) else { return };
+        broker_log::debug!(shard = self.id.0, topic = %topic.name, partition = id.partition.0, ?role, "replica role changed");
+        self.tell_coordinators(Change::Role { topic, id, leads: matches!(role, Role::Leader { .. }) });
+    }
+
+    fn fail(&self, reason: String) {
+        Shard::fail(self, reason);
+    }
+
+    fn fail_store(&self, what: &str, error: &storage::StorageError) {
+        let reason = format!("{what}: {error}");
+        match self.directory() {
+            position @ 1.. if error.is_disk_failure() => self.fail_disk(position, reason),
+            _ => Shard::fail(self, reason),
+        }
+    }
+}
+
+impl LinkedHost for Shard {
+    type Link = Link;
+
+    fn shard(&self) -> usize {
+        self.id.0
+    }
+
+    fn is_closing(&self) -> bool {
+        self.is_closing.get()
+    }
+
+    fn link_pause(&self, backoff: &mut Backoff) -> Duration {
+        backoff.failed()
+    }
+
+    fn inbound(&self) -> &InboundLinks<Link> {
+        &self.replication.inbound
+    }
+
+    fn connect(self: &Rc<Self>, follower: BrokerId) -> impl Future<Output = Rc<Link>> {
+        connect(self, follower, Purpose::Replication)
+    }
+
+    fn hand_out(
+        self: &Rc<Self>,
+        route: Route,
+        appends: Vec<PartitionAppends>,
+    ) -> impl Future<Output = ()> + 'static {
+        let mut with_owners = Vec::with_capacity(appends.len());
+        for append in appends {
+            match self.known_owner_of(&append.id) {
+                Some(owner) => with_owners.push((owner, (append, true))),
+                // The metadata is on its way. The leader asks only once, so whichever shard becomes the owner has to hear it.
+                None => with_owners
+                    .extend((0..self.count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
+            }
+        }
+        let calls = by_owner(with_owners).into_iter().map(|(owner, appends)| {
+            self.mesh.call(owner, move |shard: &Rc<Shard>| {
+                let mine = appends.into_iter().filter_map(|(append, is_addressed)| {
+                    let is_mine = shard.owner_of(&append.id) == shard.id;
+                    // The replica is changing directories, and only one of the two shards knows. The leader asks again over a new link.
+                    if is_addressed && !is_mine {
+                        shard.break_link(route);
+                    }
+                    is_mine.then_some(append)
+                });
+                storing::receive(shard, route, mine.collect())
+            })
+        });
+        let calls = join_all(calls);
+        async move { drop(calls.await) }
+    }
+}
+
+pub(super) fn open(shard: &Rc<Shard>) {
+    if !metadata::replicas::open(shard) {
+        return;
+    }
+    let shard_of_moves = Rc::downgrade(shard);
+    shard.cluster.share(shard.count(), move |target, moved| {
+        if let Some(shard) = shard_of_moves.upgrade() {
+            shard.mesh.tell(target, move |there| there.cluster.adopt(moved));
+        }
+    });
+    let shard_of_links = Rc::downgrade(shard);
+    shard.cluster.serve(Purpose::Replication, move |link| {
+        if let Some(shard) = shard_of_links.upgrade() {
+            take_in(shard, link);
+        }
+    });
+}
+
+/// What a shard's replicas are like by the settings.
+pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig {
+    let config = shard.config();
+    let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    ReplicaConfig {
+        me: shard.broker_id(),
+        broker_epoch,
+        replica_lag_time_max_ms: ms(config.replica_lag_time_max_ms),
+        slow_replica_time_max_ms: ms(config.replica_slow_time_max_ms.min(config.replica_lag_time_max_ms)),
+        rejoin_after_ms: ms(config.replica_slow_time_max_ms.saturating_mul(2)),
+        alter_partition_retry_ms: 1_000,
+        planted: Planted::default(),
+    }
+}
+
+/// Takes a link that a leader's shard has opened.
+fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
+    let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
+    runtime::spawn(async move {
+        let leader = link.peer();
+        if links::take_in(Rc::clone(&shard), link, number).await {
+            lost_leaders::probe(&shard, leader).await;
+        }
+    });
+}
+
+/// Does something with a link on the shard that has taken it, if it is still there.
+fn at_home(shard: &Shard, route: Route, act: impl FnOnce(&Inbound<Link>) + Send + 'static) {
+    shard.mesh.tell(ShardId(route.home), move |home: &Rc<Shard>| links::with_inbound(&**home, route, act));
+}

@@ -1,0 +1,60 @@
+//! A shard as the host of share partitions.
+
+use std::rc::Rc;
+
+use broker_engine::share::{Queues, ShareHost};
+use broker_runtime::budget::Budget;
+use coord::config::group::share::DEAD_LETTERS_ENABLED;
+use protocol::ErrorCode;
+use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
+
+use crate::shard::Shard;
+
+impl ShareHost for Shard {
+    fn queues(&self) -> &Queues<Self::Disk> {
+        &self.queues
+    }
+
+    fn response_budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    fn offload<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> impl Future<Output = R> {
+        self.background.run(job)
+    }
+
+    async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), String> {
+        let live = self.live();
+        let prefix = live.config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default();
+        if !name.starts_with(prefix) {
+            return Err(format!(
+                "the name {name} does not start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)"
+            ));
+        }
+        if !live.config.errors_deadletterqueue_auto_create_topics_enable || self.image().topic(name).is_some()
+        {
+            return Ok(());
+        }
+        let configs = vec![CreatableTopicConfig {
+            name: DEAD_LETTERS_ENABLED.into(),
+            value: Some("true".into()),
+            ..Default::default()
+        }];
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            configs,
+            ..Default::default()
+        };
+        match self.control.create_topic(self, topic).await? {
+            (ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS, _) => Ok(()),
+            (code, reason) => {
+                Err(format!("cannot create topic {name}: {}", reason.as_deref().unwrap_or(code.message())))
+            }
+        }
+    }
+}

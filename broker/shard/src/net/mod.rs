@@ -1,0 +1,25 @@
+//! Kafka client connections.
+//!
+//! - `accept`: one accept task per listener and shard;
+//! - `connection`: the task of one connection; responses leave in the order of the requests;
+//! - `frames`: splits received bytes into frames, within the memory budget;
+//! - `shared_buffers`: receive buffers for small requests, and buffers for encrypted responses;
+//! - `lingering`: closed connections with zero-copy sends still in progress;
+//! - `affinity` decides when another shard should serve a connection, and `moving` transfers it;
+//! - `table`: all connections of a shard; closes idle and stalled ones; `per_ip`: limits for each client address.
+
+pub mod accept;
+mod affinity;
+pub mod connection;
+mod frames;
+mod lingering;
+mod moving;
+pub mod per_ip;
+mod shared_buffers;
+pub mod table;
+#[cfg(test)]
+mod tests;
+
+pub use connection::{Connection, DispatchOutcome};
+pub use moving::MovedConnection;
+pub use table::{Limits, Net, Services};

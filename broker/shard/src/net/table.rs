@@ -1,0 +1,473 @@
+//! All connections of one shard: what they share, and the sweeper that closes those which are idle or stuck.
+
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
+
+use ahash::AHashMap;
+use broker_config::{Config, ZeroCopy};
+use broker_engine::metrics::RequestMetrics;
+use broker_runtime::Pulse;
+use broker_runtime::budget::Budget;
+use broker_runtime::metrics::{Counter, Samples};
+use broker_runtime::placement::ShardId;
+use broker_transport::net::listener::ListenerId;
+use broker_transport::net::tls::{SEAL_ALONE_BYTES, sealed_bytes};
+use broker_transport::net::zero_copy::ZeroCopyCounters;
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use rustls::ServerConfig;
+
+use super::connection::{CloseReason, Connection, DispatchOutcome};
+use super::moving::MovedConnection;
+use super::per_ip::PerIpLimits;
+use super::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffers};
+use crate::security::tls::ListenerTls;
+
+const LOGGER: &str = "broker::net::table";
+
+/// How often the sweeper looks at all connections.
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long abandoned connections may take to go.
+const ABANDONING: Duration = Duration::from_secs(2);
+
+/// What one connection may cost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Limits {
+    /// `socket.request.max.bytes`
+    pub frame_bytes_max: usize,
+    /// `sasl.server.max.receive.size`
+    pub login_frame_bytes_max: usize,
+    /// For each listener, whether its clients have to say first who they are.
+    pub logins: Vec<bool>,
+    /// Connections of the whole broker.
+    pub connections_max: usize,
+    /// Requests of one connection in progress.
+    pub in_flight_max: usize,
+    /// Answers waiting for one socket, beyond which the connection is not read.
+    pub queued_response_bytes: usize,
+    /// Neither sending nor awaiting anything.
+    pub idle: Duration,
+    /// The longest lock on a record of a share group.
+    pub share_lock: Duration,
+    /// Stuck inside a request, or not taking answers.
+    pub stall: Duration,
+    /// Whether connections move to the shard that most of their traffic is for.
+    pub moves: bool,
+    /// Where answers are sent without copying.
+    pub zero_copy: ZeroCopy,
+}
+
+impl Limits {
+    /// Whether the listener's clients have to say first who they are.
+    pub(super) fn has_login(&self, listener: ListenerId) -> bool {
+        self.logins.get(usize::from(listener.0)).copied().unwrap_or(false)
+    }
+}
+
+impl From<&Config> for Limits {
+    fn from(config: &Config) -> Self {
+        Limits {
+            frame_bytes_max: config.socket_request_max_bytes as usize,
+            login_frame_bytes_max: config.sasl_server_max_receive_size as usize,
+            logins: config
+                .client_listeners()
+                .unwrap_or_default()
+                .iter()
+                .map(|listener| listener.protocol.has_sasl())
+                .collect(),
+            connections_max: config.max_connections as usize,
+            in_flight_max: config.connection_in_flight_max as usize,
+            queued_response_bytes: config.connection_queued_response_bytes.0 as usize,
+            idle: Duration::from_millis(config.connections_max_idle_ms),
+            share_lock: Duration::from_millis(
+                config.group_share_max_record_lock_duration_ms.max(config.group_share_record_lock_duration_ms)
+                    as u64,
+            ),
+            stall: Duration::from_millis(config.connection_stall_timeout_ms),
+            moves: config.connection_moves,
+            zero_copy: config.socket_zero_copy,
+        }
+    }
+}
+
+/// Answers one request; polled once as soon as the request is there, in the order of receipt.
+pub type Dispatch = dyn Fn(&Rc<Connection>, Bytes) -> LocalBoxFuture<'static, DispatchOutcome>;
+
+/// Whether requests must stay in the sockets for now; if so, the task is woken later.
+pub type Congestion = dyn Fn(&mut Context<'_>) -> bool;
+
+/// Gives a connection to another shard, which calls [`MovedConnection::arrive`].
+pub type HandOver = dyn Fn(ShardId, MovedConnection);
+
+/// Takes note of a client that is not let in, and of the reason.
+pub type NoteRefusal = dyn Fn(&Connection, &str);
+
+/// Why a new connection is closed at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// `max.connections` is reached.
+    TooMany,
+    /// `max.connections.per.ip` is reached.
+    TooManyFromAddress,
+    /// The file descriptors that are left are for the journal, segments, other nodes and operators.
+    NoDescriptor,
+    /// The broker stops.
+    Stopping,
+}
+
+/// What connections need from the rest of the broker.
+pub struct Services {
+    /// Answers requests.
+    pub dispatch: Box<Dispatch>,
+    /// Says when to stop reading.
+    pub congestion: Box<Congestion>,
+    /// Is told every request's key and how long it took.
+    pub record_request: Box<dyn Fn(i16, Duration)>,
+    /// Says how long a new connection of this address is not read.
+    pub connection_wait_ms: Box<dyn Fn(IpAddr) -> i64>,
+    /// Is told of a client that is not let in because of its certificate, and why.
+    pub certificate_refused: Box<NoteRefusal>,
+    /// Takes connections to other shards.
+    pub hand_over: Box<HandOver>,
+}
+
+/// What all connections of a shard share.
+pub struct Net {
+    pub(super) shard: ShardId,
+    pub(super) limits: Limits,
+    pub(super) services: Services,
+    pub(super) budget: Budget,
+    pub(super) pulse: Arc<Pulse>,
+    pub(super) receive_buffers: SharedBuffers,
+    /// Answers are sealed into them.
+    pub(super) seal_buffers: SharedBuffers,
+    pub(super) counters: NetCounters,
+    pub(super) zero_copy_counters: ZeroCopyCounters,
+    /// Closed connections whose memory the kernel still reads from.
+    pub(super) lingering: Cell<usize>,
+    /// `max.connections`, which can change while clients are connected.
+    connections_max: Cell<usize>,
+    connections: RefCell<AHashMap<u64, Rc<Connection>>>,
+    open_in_broker: Arc<AtomicUsize>,
+    /// Set before the first connection, if there are such limits.
+    pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
+    next_id: Cell<u64>,
+    started: Instant,
+    /// For each listener what its clients agree on with this broker, if it has TLS. New connections take what is there.
+    tls: RefCell<Vec<Option<ListenerTls>>>,
+    drained: RefCell<Vec<Waker>>,
+    stopping: Cell<bool>,
+    abandoning: Cell<bool>,
+}
+
+/// One shard's socket counters.
+#[derive(Debug, Default)]
+pub(super) struct NetCounters {
+    pub accepted: Counter,
+    pub refused: Counter,
+    pub moved_away: Counter,
+    pub moved_here: Counter,
+    pub closed_for_garbage: Counter,
+    pub closed_idle: Counter,
+    pub closed_stalled: Counter,
+    pub received_bytes: Counter,
+    pub sent_bytes: Counter,
+    pub receives: Counter,
+    pub copied_bytes: Counter,
+    pub sends: Counter,
+}
+
+impl Net {
+    /// `open_in_broker` counts the connections of all shards together.
+    pub fn new(
+        shard: ShardId,
+        limits: Limits,
+        budget: Budget,
+        pulse: Arc<Pulse>,
+        open_in_broker: Arc<AtomicUsize>,
+        services: Services,
+    ) -> Rc<Net> {
+        Rc::new(Net {
+            shard,
+            connections_max: Cell::new(limits.connections_max),
+            limits,
+            services,
+            budget,
+            pulse,
+            receive_buffers: SharedBuffers::new(RECEIVE_BUFFER_BYTES),
+            seal_buffers: SharedBuffers::new(sealed_bytes(SEAL_ALONE_BYTES)),
+            counters: NetCounters::default(),
+            zero_copy_counters: ZeroCopyCounters::default(),
+            lingering: Cell::new(0),
+            connections: RefCell::default(),
+            open_in_broker,
+            per_ip: Default::default(),
+            next_id: Cell::new(0),
+            started: Instant::now(),
+            tls: RefCell::default(),
+            drained: RefCell::default(),
+            stopping: Cell::new(false),
+            abandoning: Cell::new(false),
+        })
+    }
+
+    /// From now on, the listener's new connections have TLS in this way.
+    pub fn set_tls(&self, listener: ListenerId, tls: ListenerTls) {
+        let (mut all, index) = (self.tls.borrow_mut(), usize::from(listener.0));
+        if all.len() <= index {
+            all.resize(index + 1, None);
+        }
+        all[index] = Some(tls);
+    }
+
+    /// The TLS settings of a listener, if it uses TLS.
+    pub fn tls(&self, listener: ListenerId) -> Option<Arc<ServerConfig>> {
+        let all = self.tls.borrow();
+        Some(Arc::clone(&all.get(usize::from(listener.0))?.as_ref()?.config))
+    }
+
+    /// When the first of the listeners' certificates ends, in seconds since the epoch.
+    pub fn certificate_ends_s(&self) -> Option<i64> {
+        self.tls.borrow().iter().flatten().map(|tls| tls.ends_s).min()
+    }
+
+    /// `max.connections` has changed; connections that are open stay.
+    pub fn set_connections_max(&self, connections_max: usize) {
+        self.connections_max.set(connections_max);
+    }
+
+    /// Milliseconds since this shard's sockets were opened.
+    pub(super) fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn next_connection_id(&self) -> u64 {
+        self.next_id.replace(self.next_id.get() + 1)
+    }
+
+    /// Takes the connection in, unless there are too many or the broker is stopping.
+    pub(super) fn admit(&self, connection: &Rc<Connection>) -> Result<(), Refusal> {
+        if self.stopping.get() {
+            return Err(Refusal::Stopping);
+        }
+        if self.per_ip.get().is_some_and(|limits| !limits.admit(connection.peer.ip())) {
+            return Err(Refusal::TooManyFromAddress);
+        }
+        if self.open_in_broker.fetch_add(1, Ordering::Relaxed) >= self.connections_max.get() {
+            self.release(connection);
+            return Err(Refusal::TooMany);
+        }
+        self.counters.accepted.increment();
+        self.connections.borrow_mut().insert(connection.id, connection.clone());
+        Ok(())
+    }
+
+    /// Counts a connection that is closed at once, and tells it in the log, by its host: lines that repeat are counted there.
+    pub(super) fn note_refusal(&self, peer: SocketAddr, why: Refusal) {
+        self.counters.refused.increment();
+        if why == Refusal::Stopping {
+            return;
+        }
+        let why = match why {
+            Refusal::TooMany => "max.connections reached",
+            Refusal::TooManyFromAddress => "max.connections.per.ip reached",
+            _ => "the remaining file descriptors are reserved for data files; raise LimitNOFILE",
+        };
+        broker_log::warn!(host = %peer.ip(), why, "rejecting new connections");
+    }
+
+    /// Takes in a connection that another shard has let go of; it counts in the broker already. False: the broker is stopping, and it is closed.
+    pub(super) fn take_over(&self, connection: &Rc<Connection>) -> bool {
+        if self.stopping.get() {
+            self.release(connection);
+            return false;
+        }
+        self.counters.moved_here.increment();
+        self.connections.borrow_mut().insert(connection.id, connection.clone());
+        true
+    }
+
+    /// Lets another shard go on with the connection.
+    pub(super) fn hand_over(&self, connection: &Connection, target: ShardId, moved: MovedConnection) {
+        broker_log::debug!(peer = %connection.peer, from = %self.shard, to = %target, "moving connection to another shard");
+        self.counters.moved_away.increment();
+        self.remove(connection);
+        (self.services.hand_over)(target, moved);
+    }
+
+    pub(super) fn forget(&self, connection: &Connection) {
+        self.release(connection);
+        self.remove(connection);
+    }
+
+    fn release(&self, connection: &Connection) {
+        self.open_in_broker.fetch_sub(1, Ordering::Relaxed);
+        if let Some(limits) = self.per_ip.get() {
+            limits.release(connection.peer.ip());
+        }
+    }
+
+    fn remove(&self, connection: &Connection) {
+        self.connections.borrow_mut().remove(&connection.id);
+        self.tell_if_drained();
+    }
+
+    pub(super) fn tell_if_drained(&self) {
+        if self.is_drained() {
+            self.drained.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
+    fn is_drained(&self) -> bool {
+        self.connections.borrow().is_empty() && self.lingering.get() == 0
+    }
+
+    /// Whether the broker stops and does not wait for clients any more.
+    pub(super) fn is_abandoning(&self) -> bool {
+        self.abandoning.get()
+    }
+
+    /// Open connections of this shard.
+    pub fn open(&self) -> usize {
+        self.connections.borrow().len()
+    }
+
+    /// Closes idle and stuck connections, for ever. Spawn it once.
+    pub async fn sweep(self: Rc<Self>) {
+        loop {
+            broker_runtime::sleep(SWEEP_INTERVAL).await;
+            self.sweep_once(self.now_ms());
+        }
+    }
+
+    pub(super) fn sweep_once(&self, now_ms: u64) {
+        let (idle_ms, stall_ms) = (self.limits.idle.as_millis() as u64, self.limits.stall.as_millis() as u64);
+        for connection in self.connections.borrow().values() {
+            let quiet_ms = now_ms.saturating_sub(connection.progress_ms.get());
+            // A consumer may be silent for as long as its records are locked.
+            let lock_ms =
+                if connection.has_share_session() { self.limits.share_lock.as_millis() as u64 } else { 0 };
+            if connection.is_waiting_for_client.get() && quiet_ms > stall_ms {
+                connection.request_close(CloseReason::Stalled);
+            } else if connection.in_flight.get() == 0 && quiet_ms > idle_ms.saturating_add(lock_ms) {
+                connection.request_close(CloseReason::Idle);
+            }
+        }
+    }
+
+    /// Reads no further requests, finishes those in progress, closes; connections that take longer than `limit` are closed anyhow.
+    pub async fn drain(&self, limit: Duration) {
+        self.stopping.set(true);
+        let close_all = |reason: fn() -> CloseReason| {
+            self.connections.borrow().values().for_each(|connection| connection.request_close(reason()));
+        };
+        close_all(|| CloseReason::Stopping);
+        if broker_runtime::timeout(limit, self.empty()).await.is_none() {
+            broker_log::warn!(
+                connections = self.open(),
+                "shutdown timeout expired; abandoning requests in progress"
+            );
+            self.abandoning.set(true);
+            close_all(|| CloseReason::Abandoned);
+            // What the kernel does not let go of even then is left to it.
+            broker_runtime::timeout(ABANDONING, self.empty()).await;
+        }
+    }
+
+    async fn empty(&self) {
+        std::future::poll_fn(|cx| {
+            if self.is_drained() {
+                return std::task::Poll::Ready(());
+            }
+            self.drained.borrow_mut().push(cx.waker().clone());
+            std::task::Poll::Pending
+        })
+        .await;
+    }
+
+    /// Adds this shard's socket counters.
+    pub fn collect(&self, shard: &str, samples: &mut Samples) {
+        let labels = [("shard", shard)];
+        samples.gauge(
+            "kafka_server_socket_server_metrics_connection_count",
+            "Open client connections.",
+            &labels,
+            self.open() as f64,
+        );
+        if let Some(ends_s) = self.certificate_ends_s() {
+            let now_s = broker_runtime::clock::wall_clock_ms().0 / 1000;
+            samples.gauge(
+                "broker_certificate_expiry_seconds",
+                "Seconds until the first listener certificate expires.",
+                &labels,
+                (ends_s - now_s) as f64,
+            );
+        }
+        let counters = [
+            ("connection_creation", "Connections accepted.", &self.counters.accepted),
+            (
+                "connection_refused",
+                "Connections rejected because of max.connections, the open file limit or shutdown.",
+                &self.counters.refused,
+            ),
+            (
+                "connection_garbage",
+                "Connections closed because of invalid input.",
+                &self.counters.closed_for_garbage,
+            ),
+            ("expired_connections_killed", "Connections closed for being idle.", &self.counters.closed_idle),
+            (
+                "connection_stalled",
+                "Connections closed because a request or response stalled.",
+                &self.counters.closed_stalled,
+            ),
+            ("incoming_byte", "Bytes received.", &self.counters.received_bytes),
+            ("outgoing_byte", "Bytes sent.", &self.counters.sent_bytes),
+            (
+                "connection_moved_away",
+                "Connections moved to the shard that most of their requests needed.",
+                &self.counters.moved_away,
+            ),
+            ("connection_moved_here", "Connections moved here from other shards.", &self.counters.moved_here),
+            ("zero_copy_send_calls", "Zero-copy send calls.", &self.zero_copy_counters.sends),
+            ("zero_copy_byte", "Bytes sent with zero-copy.", &self.zero_copy_counters.sent_bytes),
+            (
+                "zero_copy_completed",
+                "Zero-copy sends completed by the kernel.",
+                &self.zero_copy_counters.completed,
+            ),
+            (
+                "zero_copy_copied",
+                "Zero-copy sends for which the kernel copied the data anyway.",
+                &self.zero_copy_counters.copied,
+            ),
+            (
+                "zero_copy_switched_off",
+                "Connections that stopped using zero-copy because the kernel copied the data.",
+                &self.zero_copy_counters.switched_off,
+            ),
+            ("receive_calls", "Receive system calls.", &self.counters.receives),
+            ("copied_byte", "Request bytes copied after they were received.", &self.counters.copied_bytes),
+            ("send_calls", "Send system calls.", &self.counters.sends),
+        ];
+        for (name, help, counter) in counters {
+            samples.counter(
+                &format!("kafka_server_socket_server_metrics_{name}_total"),
+                help,
+                &labels,
+                counter.get(),
+            );
+        }
+    }
+}
+
+/// Counts requests in the given metrics.
+pub fn recorder(metrics: Rc<impl AsRef<RequestMetrics> + 'static>) -> Box<dyn Fn(i16, Duration)> {
+    Box::new(move |key, took| (*metrics).as_ref().record(key, took))
+}

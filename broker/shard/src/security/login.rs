@@ -1,0 +1,81 @@
+//! The authentication state of a connection.
+
+use std::sync::Arc;
+
+use broker_runtime::clock::wall_clock_ms;
+use broker_transport::net::tls::Broken;
+use coord::security::sasl::ScramExchange;
+use coord::security::{Principal, ScramCredential};
+use kafka_tls::subject::{Subject, ends_s};
+use rustls::CertificateError;
+
+use super::Session;
+
+/// How far the client of a connection has come with saying who it is.
+#[derive(Debug, Default)]
+pub struct Login {
+    /// The session, once the client has authenticated.
+    pub session: Option<Arc<Session>>,
+    /// The SASL exchange in progress.
+    pub exchange: Option<Exchange>,
+    /// The mechanism of the present session: it stays the same.
+    pub mechanism: Option<&'static str>,
+    /// The subject of the client's certificate, if it has presented one.
+    pub subject: Option<Box<Subject>>,
+}
+
+impl Login {
+    /// Records the certificate of a TLS handshake.
+    ///
+    /// # Errors
+    /// It has expired. rustls does not check that when a session is resumed, and every resumption issues new tickets.
+    pub fn present(&mut self, certificate: &[u8]) -> Result<(), Broken> {
+        if self.subject.is_some() {
+            return Ok(());
+        }
+        if ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000) {
+            return Err(Broken { error: CertificateError::Expired.into(), alert: Vec::new() });
+        }
+        self.subject = Some(Box::new(Subject::of(certificate)));
+        Ok(())
+    }
+}
+
+/// A login that has begun.
+#[derive(Debug)]
+pub struct Exchange {
+    /// The name of the SASL mechanism.
+    pub mechanism: &'static str,
+    /// The mechanism's state.
+    pub method: Method,
+    /// The delegation token that the client has named.
+    pub token: Option<TokenInUse>,
+    /// Whether its messages come without headers, as after version 0 of SaslHandshake.
+    pub is_raw: bool,
+}
+
+/// A delegation token that a client authenticates with.
+#[derive(Debug)]
+pub struct TokenInUse {
+    /// The token id.
+    pub id: String,
+    /// The principal of the resulting session.
+    pub owner: Principal,
+    /// When the token expires, in milliseconds since the Unix epoch.
+    pub ends_ms: i64,
+    /// Verifies the client's proof.
+    pub credential: ScramCredential,
+}
+
+/// The state of a SASL mechanism.
+#[derive(Debug)]
+pub enum Method {
+    /// SCRAM-SHA-256 or SCRAM-SHA-512.
+    Scram(ScramExchange),
+    /// PLAIN.
+    Plain,
+    /// OAUTHBEARER.
+    Bearer,
+    /// None while a background thread has it.
+    Kerberos(Option<Box<kafka_kerberos::ServerExchange>>),
+}

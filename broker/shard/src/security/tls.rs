@@ -1,0 +1,175 @@
+//! Certificates and keys: read when the broker starts and whenever their files change, checked before they are used.
+//!
+//! A file with a mistake changes nothing: new connections get what was there, and the log says what is wrong.
+//!
+//! A resumed session skips client authentication. Each listener therefore has its own ticket key and session cache, and gets
+//! new ones whenever its files are reloaded.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use broker_config::settings::secrets::Password;
+use broker_config::settings::security::ClientAuth;
+use broker_config::{Config, Listener};
+use broker_runtime::clock::wall_clock_ms;
+use kafka_tls::stores::{Keystore, Source, trusted_certificates};
+use kafka_tls::subject::ends_s;
+use kafka_tls::truststore::Truststore;
+use protocol::crypto::sha256;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ServerConfig, SupportedProtocolVersion, version};
+
+/// What a listener's clients agree on with this broker.
+#[derive(Debug, Clone)]
+pub struct ListenerTls {
+    /// For the sessions.
+    pub config: Arc<ServerConfig>,
+    /// When the certificate ends, in seconds since the epoch.
+    pub ends_s: i64,
+    /// The content of the files that it was made from.
+    pub fingerprint: Fingerprint,
+}
+
+/// A hash of the content of files. Modification times are not enough: `cp -p` and image layers preserve them.
+pub type Fingerprint = [u8; 32];
+
+/// The Kafka listeners followed by the ZooKeeper port, in the order of their `ListenerId`s.
+pub fn all_listeners(config: &Config) -> Vec<Listener> {
+    config.client_listeners().unwrap_or_default().into_iter().chain(config.zookeeper_listener()).collect()
+}
+
+/// Reads what a listener needs; none if it has no TLS.
+///
+/// # Errors
+/// Which setting or file is wrong, and why.
+pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>, String> {
+    if !listener.protocol.has_tls() {
+        return Ok(None);
+    }
+    let own = config.for_listener(&listener.name)?;
+    read(&own).map(Some).map_err(|error| format!("listener {}: {error}", listener.name))
+}
+
+fn read(config: &Config) -> Result<ListenerTls, String> {
+    // Taken first, so that a change during reading causes another reload.
+    let fingerprint = listener_fingerprint(config);
+    let provider = Arc::new(config.crypto_provider()?);
+    let ((identity, ends_s), verifier) = match (identity(config, &provider), verifier(config, &provider)) {
+        (Err(one), Err(other)) => return Err(format!("{one}; {other}")),
+        (identity, verifier) => (identity?, verifier?),
+    };
+    let versions: Vec<&'static SupportedProtocolVersion> =
+        [("TLSv1.2", &version::TLS12), ("TLSv1.3", &version::TLS13)]
+            .into_iter()
+            .filter(|(name, _)| config.ssl_enabled_protocols.0.iter().any(|enabled| enabled == name))
+            .map(|(_, version)| version)
+            .collect();
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions)
+        .map_err(|error| error.to_string())?;
+    let builder = match verifier {
+        None => builder.with_no_client_auth(),
+        Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
+    };
+    let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+    // All shards share this key, which rotates every 6 hours.
+    server.ticketer = aws_lc_rs::Ticketer::new().map_err(|error| error.to_string())?;
+    Ok(ListenerTls { config: Arc::new(server), ends_s, fingerprint })
+}
+
+/// The file or the text, of two settings that exclude each other.
+fn source<'c>(
+    file: (&'c str, &'c Option<PathBuf>),
+    inline: (&'c str, Option<&'c str>),
+) -> Result<Option<Source<'c>>, String> {
+    match (file.1, inline.1) {
+        (Some(_), Some(_)) => Err(format!("both {} and {} are set; remove one of them", file.0, inline.0)),
+        (Some(path), None) => Ok(Some(Source::File(file.0, path))),
+        (None, text) => Ok(text.map(|text| Source::Inline(inline.0, text))),
+    }
+}
+
+fn revealed(password: &Option<Password>) -> Option<&str> {
+    password.as_ref().map(Password::reveal)
+}
+
+/// The broker's key and chain, and when its certificate expires.
+fn identity(config: &Config, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), String> {
+    let inline = ("ssl_keystore_certificate_chain", config.ssl_keystore_certificate_chain.as_deref());
+    let certificates = source(("ssl_keystore_location", &config.ssl_keystore_location), inline)?
+        .ok_or("ssl_keystore_location is required: a PEM, JKS or PKCS#12 file with the certificate and the private key")?;
+    let keystore = Keystore {
+        certificates,
+        key: source(
+            ("ssl_key_location", &config.ssl_key_location),
+            ("ssl_keystore_key", revealed(&config.ssl_keystore_key)),
+        )?,
+        password: revealed(&config.ssl_keystore_password),
+        key_password: revealed(&config.ssl_key_password),
+    };
+    let identity = keystore.load(provider)?;
+    let ends_s = ends_s(&identity.cert[0]).filter(|ends_s| *ends_s >= wall_clock_ms().0 / 1000);
+    Ok((identity, ends_s.ok_or_else(|| format!("the certificate in {certificates} has expired"))?))
+}
+
+fn verifier(config: &Config, provider: &Arc<CryptoProvider>) -> Result<Option<Truststore>, String> {
+    if config.ssl_client_auth == ClientAuth::None {
+        return Ok(None);
+    }
+    let inline = ("ssl_truststore_certificates", config.ssl_truststore_certificates.as_deref());
+    let truststore = source(("ssl_truststore_location", &config.ssl_truststore_location), inline)?
+        .ok_or("ssl_client_auth requires ssl_truststore_location: a file with the CAs that issue client certificates")?;
+    let trusted = trusted_certificates(truststore, revealed(&config.ssl_truststore_password))?;
+    let crls = config.ssl_crl_location.as_deref().map(crls).transpose()?.unwrap_or_default();
+    let verifier = Truststore::new(
+        &trusted,
+        &crls,
+        config.ssl_client_auth == ClientAuth::Required,
+        Arc::clone(provider),
+    );
+    verifier.map(Some).map_err(|error| format!("{truststore} or ssl_crl_location: {error}"))
+}
+
+fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    let all: Result<Vec<_>, _> =
+        CertificateRevocationListDer::pem_file_iter(file).and_then(Iterator::collect);
+    match all {
+        Ok(all) if !all.is_empty() => Ok(all),
+        Ok(_) => {
+            Err(format!("ssl_crl_location {} contains no CRL (-----BEGIN X509 CRL-----)", file.display()))
+        }
+        Err(error) => Err(format!("ssl_crl_location {}: {error}", file.display())),
+    }
+}
+
+/// A warning if every user of the machine can read the listener's key. Container engines mount secrets that way.
+pub fn exposed_key(config: &Config, listener: &Listener) -> Option<String> {
+    use std::os::unix::fs::PermissionsExt;
+    let own = config
+        .for_listener(&listener.name)
+        .ok()
+        .filter(|own| listener.protocol.has_tls() && own.ssl_keystore_key.is_none())?;
+    let file = own.ssl_key_location.or(own.ssl_keystore_location)?;
+    let is_exposed = std::fs::metadata(&file).ok()?.permissions().mode() & 0o004 != 0;
+    is_exposed.then(|| format!("private key {} is world-readable; run: chmod o-rwx {0}", file.display()))
+}
+
+/// Hashes the contents of the files. An unreadable file counts as empty.
+pub fn fingerprint<'f>(files: impl IntoIterator<Item = &'f PathBuf>) -> Fingerprint {
+    let digests = files.into_iter().flat_map(|file| sha256(&[&std::fs::read(file).unwrap_or_default()]));
+    sha256(&[&digests.collect::<Vec<u8>>()])
+}
+
+/// Hashes a listener's keystore, key, truststore and CRL.
+pub fn listener_fingerprint(own: &Config) -> Fingerprint {
+    let files = [
+        &own.ssl_keystore_location,
+        &own.ssl_key_location,
+        &own.ssl_truststore_location,
+        &own.ssl_crl_location,
+    ];
+    fingerprint(files.into_iter().flatten())
+}

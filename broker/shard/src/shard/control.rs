@@ -1,0 +1,49 @@
+//! What the record path needs from the control plane, which is in the crate above.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use coord::replica::AlterPartition;
+use coord::types::BrokerId;
+use coord::znode::words::{Addressee, Facts};
+use coord::znode::{Asked, ConnectionId};
+use futures::future::LocalBoxFuture;
+use protocol::ErrorCode;
+use protocol::messages::create_topics::CreatableTopic;
+use protocol::wire::Few;
+use storage::TopicIdPartition;
+
+use super::Shard;
+
+/// Requests to the controller, and commands of ZooKeeper clients.
+pub trait ControlPlane {
+    /// Asks the active controller to change an ISR.
+    fn propose_isr(&self, shard: &Rc<Shard>, id: TopicIdPartition, proposal: AlterPartition);
+
+    /// An unused producer id.
+    fn next_producer_id<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<i64, ErrorCode>>;
+
+    /// Creates the catalog of tiered storage if it does not exist.
+    fn create_catalog<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<(), ErrorCode>>;
+
+    /// Creates a topic with this node's permissions. Returns the controller's error code and message.
+    fn create_topic<'a>(
+        &self,
+        shard: &'a Rc<Shard>,
+        topic: CreatableTopic<'a>,
+    ) -> LocalBoxFuture<'a, Result<(ErrorCode, Option<String>), String>>;
+
+    /// Handles a request that `sender` has forwarded to this node as the active controller.
+    fn handle_forwarded(
+        &self,
+        shard: Rc<Shard>,
+        sender: BrokerId,
+        frame: Bytes,
+    ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
+
+    /// Starts a change of the cluster that a client has requested through znodes.
+    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, asked: Asked);
+
+    /// The data for the responses to ZooKeeper's four-letter commands.
+    fn znode_facts(&self, shard: &Shard, asked: Addressee) -> Facts;
+}

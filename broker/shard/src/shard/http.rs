@@ -1,0 +1,123 @@
+//! What connects the shards with the HTTP layer, which has the schema registry.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use broker_engine::rejections::AppendFailure;
+use broker_engine::schemas::SchemaLeader;
+use broker_runtime::RecentMap;
+use bytes::Bytes;
+use coord::config::SchemaValidation;
+use protocol::records::{Part, SchemaId};
+use rustls::ServerConfig;
+use storage::{MonotonicMs, TopicIdPartition};
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+use crate::security::Session;
+use crate::security::tls::ListenerTls;
+
+/// A request to the registry's REST API that has come over a Kafka connection.
+pub struct RegistryCall {
+    /// The client.
+    pub session: Arc<Session>,
+    /// The HTTP method.
+    pub method: String,
+    /// The path and the query.
+    pub target: String,
+    /// The body.
+    pub body: Bytes,
+}
+
+/// A produced batch whose schemas need checking.
+pub struct BatchCheck {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// What the topic requires.
+    pub validation: SchemaValidation,
+    /// The batch, which is well-formed.
+    pub records: Bytes,
+}
+
+/// Work for the registry. The memory budgets of connections bound how much of it waits.
+pub enum RegistryJob {
+    /// Its result is an HTTP status and a body.
+    Call(RegistryCall, oneshot::Sender<(u16, Bytes)>),
+    /// Its result says whether the batch may be appended.
+    Check(BatchCheck, oneshot::Sender<Result<(), AppendFailure>>),
+}
+
+/// The receiving end of the jobs.
+pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;
+
+/// Shared by all shards and HTTP threads.
+pub struct HttpLink {
+    /// The limits that the registry and the proxy share with the Kafka listeners.
+    pub per_ip: std::sync::OnceLock<Arc<crate::net::per_ip::PerIpLimits>>,
+    /// The index of the listener whose TLS and users the HTTP ports have.
+    pub listener: usize,
+    tls: Mutex<Option<Arc<ServerConfig>>>,
+    policy_version: AtomicU64,
+    jobs: mpsc::UnboundedSender<RegistryJob>,
+}
+
+impl HttpLink {
+    /// `secured` has the TLS configuration of each listener.
+    pub fn new(listener: usize, secured: &[Option<ListenerTls>]) -> (Arc<HttpLink>, RegistryJobs) {
+        let (jobs, receiver) = mpsc::unbounded_channel();
+        let tls = Mutex::new(secured[listener].as_ref().map(|tls| Arc::clone(&tls.config)));
+        (
+            Arc::new(HttpLink {
+                per_ip: Default::default(),
+                listener,
+                tls,
+                policy_version: AtomicU64::new(0),
+                jobs,
+            }),
+            receiver,
+        )
+    }
+
+    /// The current TLS configuration, if the listener has TLS.
+    pub fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets the certificates of the HTTP ports.
+    pub fn set_tls(&self, tls: &ListenerTls) {
+        *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&tls.config));
+    }
+
+    /// Changes whenever users, ACLs, quotas or settings may have changed.
+    pub fn policy_version(&self) -> u64 {
+        self.policy_version.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn policy_changed(&self) {
+        self.policy_version.fetch_add(1, Ordering::Release);
+    }
+
+    /// The result fails if the registry's thread has ended.
+    pub fn submit<R>(&self, job: impl FnOnce(oneshot::Sender<R>) -> RegistryJob) -> oneshot::Receiver<R> {
+        let (sender, receiver) = oneshot::channel();
+        drop(self.jobs.send(job(sender)));
+        receiver
+    }
+}
+
+type CheckedId = (Uuid, SchemaValidation, (Part, SchemaId));
+/// A partition and a producer id.
+pub(crate) type ProducerKey = (TopicIdPartition, i64);
+
+/// One shard's part in the registry and in validation.
+#[derive(Default)]
+pub struct ShardSchemas {
+    /// The writer of the schema log.
+    pub leader: SchemaLeader,
+    /// Until when a topic accepts an id without asking again.
+    pub(crate) accepted: RefCell<RecentMap<CheckedId, MonotonicMs>>,
+    /// For each producer with waiting batches, a channel that closes when its last one has been appended.
+    pub(crate) waiting: RefCell<HashMap<ProducerKey, oneshot::Receiver<()>>>,
+}

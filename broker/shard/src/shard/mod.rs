@@ -1,0 +1,23 @@
+//! The state of one shard. It is not shared with other shards.
+//!
+//! - `state`: [`Shard`] itself; `lost_leaders`, `quotas`, `relays`, `replication`: parts of it;
+//! - `control`: its calls to the control plane;
+//! - `live`: applies dynamic configuration changes;
+//! - `peers`: requests to other nodes over console links;
+//! - `event`: what a shard reports to the main thread; `figures`: its contribution to a metrics scrape.
+
+mod control;
+pub mod event;
+pub mod figures;
+pub mod http;
+pub(crate) mod live;
+pub(crate) mod lost_leaders;
+pub mod peers;
+pub mod quotas;
+pub mod relays;
+pub(crate) mod replication;
+mod state;
+
+pub use control::ControlPlane;
+pub use replication::Replication;
+pub use state::Shard;

@@ -1,0 +1,107 @@
+//! What operators ask of other nodes through this one, over links between the nodes ([`broker_engine::links::asking`]).
+//!
+//! ```text
+//! request := kind u8 | content
+//! answer  := status u8 | content
+//! ```
+//!
+//! | kind | content | answered by |
+//! |---|---|---|
+//! | 0 | Kafka's request without its length | Kafka's response with its length |
+//! | 1 | nothing | JSON: the points of [`broker_engine::metrics::history`] |
+//! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
+//! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
+//! | 4 | as 0, with a user's [`Session`] behind it | as 0 |
+//!
+//! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
+
+use std::io;
+use std::rc::Rc;
+
+use broker_engine::metrics::history::Point;
+use broker_transport::cluster::LinkError;
+use bytes::{Buf, Bytes};
+use coord::types::BrokerId;
+use futures::future::LocalBoxFuture;
+
+use crate::security::Session;
+use crate::shard::Shard;
+
+/// A Kafka request of an operator.
+pub const KAFKA_REQUEST: u8 = 0;
+/// A request for the metrics history.
+pub const HISTORY: u8 = 1;
+/// A request for the node's security settings.
+pub const SECURITY: u8 = 2;
+/// A request for the metrics of clients.
+pub const CLIENT_METRICS: u8 = 3;
+/// A kind of its own, because earlier releases would ignore the session and grant everything.
+pub const USER_REQUEST: u8 = 4;
+
+/// The status of a successful response.
+pub const ANSWERED: u8 = 0;
+
+/// Larger answers are refused: a batch of records that is larger than this is not for looking at.
+pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Has another node answer it.
+pub fn answer_there<'a>(
+    shard: &'a Rc<Shard>,
+    node: BrokerId,
+    session: &'a Session,
+    frame: Bytes,
+) -> LocalBoxFuture<'a, Result<Vec<Bytes>, String>> {
+    Box::pin(async move {
+        let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
+        let answer = ask(shard, node, kind, &session.added_to(&frame)).await??;
+        Ok(vec![answer])
+    })
+}
+
+/// What another node has done in the last minutes.
+pub fn history_of<'a>(
+    shard: &'a Rc<Shard>,
+    node: BrokerId,
+) -> LocalBoxFuture<'a, Result<Vec<Point>, String>> {
+    Box::pin(async move {
+        let answer = ask(shard, node, HISTORY, &[]).await??;
+        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+    })
+}
+
+/// The report on the client instances that push to another node.
+pub fn client_metrics_of<'a>(
+    shard: &'a Rc<Shard>,
+    node: BrokerId,
+    id: &'a str,
+) -> LocalBoxFuture<'a, Result<Bytes, String>> {
+    Box::pin(async move { ask(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
+}
+
+/// The outer error is a failure of the link, the inner one the node's refusal.
+pub async fn ask(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    kind: u8,
+    content: &[u8],
+) -> Result<Result<Bytes, String>, String> {
+    let request = Bytes::from([&[kind], content].concat());
+    let answered = shard.console_nodes.ask(shard, node, request).await;
+    let mut answer = answered.map_err(|error| match error {
+        LinkError::NotProved => {
+            "the node runs an earlier version or has a different cluster secret".to_owned()
+        }
+        // So a node ends what it does not understand.
+        LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "the node closed the connection; it may run an earlier version".to_owned()
+        }
+        error => error.to_string(),
+    })?;
+    Ok(match answer.first() {
+        Some(&ANSWERED) => {
+            answer.advance(1);
+            Ok(answer)
+        }
+        _ => Err(String::from_utf8_lossy(answer.get(1..).unwrap_or_default()).into_owned()),
+    })
+}

@@ -1,0 +1,37 @@
+//! A shard's replication state.
+
+use std::cell::RefCell;
+
+use broker_engine::replication::links::InboundLinks;
+use broker_engine::replication::{FrameSizes, Pace, Replicas};
+use broker_transport::cluster::Link;
+use coord::types::BrokerId;
+use storage::disk::DirectDisk;
+
+use super::lost_leaders::LostLeaders;
+
+/// A shard's part in replication.
+pub struct Replication {
+    /// Its replicas.
+    pub replicas: Replicas<DirectDisk>,
+    /// Links of leaders that this shard has taken.
+    pub(crate) inbound: InboundLinks<Link>,
+    /// Leaders that Metadata responses leave out.
+    pub(super) lost_leaders: LostLeaders,
+}
+
+impl Replication {
+    /// Without replicas. `catch_up` bounds what followers are sent out of segments.
+    pub fn new(catch_up: Pace) -> Self {
+        Replication {
+            replicas: Replicas::new(catch_up, FrameSizes::default()),
+            inbound: RefCell::default(),
+            lost_leaders: LostLeaders::default(),
+        }
+    }
+
+    /// Whether a leader's process seems to have exited, although the controller has not fenced it yet.
+    pub fn has_lost(&self, leader: BrokerId) -> bool {
+        self.lost_leaders.contains(leader)
+    }
+}
