@@ -1,7 +1,7 @@
 //! The control plane of a shard, on top of `broker_shard`, whose modules it re-exports. A module uses only those listed before it:
 //!
 //! - `access`: authentication and reloading of credentials;
-//! - `api`: request routing, and the handlers that carry no records;
+//! - `api`: request routing, and the handlers outside the record path;
 //! - `zookeeper`: ZooKeeper client connections;
 //! - `metrics`: collects the metrics of all parts of a shard;
 //! - `control`: what the record path asks of this crate;

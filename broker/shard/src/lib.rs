@@ -6,7 +6,7 @@
 //! - `client_metrics`: the metrics that clients push;
 //! - `shard`: the state of one shard, which all handlers use;
 //! - `hosts`: the shard's implementations of the engine's host traits;
-//! - `api`: a request in progress, and the handlers that read or write records.
+//! - `api`: a request in progress, and the handlers that read or write records or commit offsets and transactions.
 //!
 //! An `async fn` is compiled into the crate that awaits it, with all of the engine that it calls. So the record path is exported
 //! as boxed futures, and it reaches the control plane only through [`shard::ControlPlane`].

@@ -1,7 +1,6 @@
-//! Request handlers: one file per request type, grouped by subject. Those that carry records are in [`broker_shard::api`].
+//! Request handlers: one file per request type, grouped by subject. Those of the record path are in [`broker_shard::api`].
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
-//! - `merge`: combines the responses of several shards;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `remote`, `telemetry`: the handlers.
@@ -12,7 +11,6 @@ pub(crate) mod coordinators;
 mod dispatch;
 mod forward;
 mod groups;
-mod merge;
 pub(crate) mod operator;
 pub mod operator_links;
 pub mod own_requests;
@@ -27,7 +25,7 @@ mod topics;
 mod transactions;
 
 pub use broker_shard::api::authorize;
-use broker_shard::api::{call, old_versions};
+use broker_shard::api::{call, coordinate, merge, old_versions};
 pub use call::{Right, Served};
 pub(crate) use dispatch::answer_for;
 pub use dispatch::dispatch;

@@ -45,7 +45,7 @@ served! {
     /// Auto-creation, topic ids and names; 13 brings the top-level error.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
     /// Topic ids from 10.
-    OffsetCommit 0..=10 by groups::offset_commit on Broker needs [Group Read, Topic Read];
+    OffsetCommit 0..=10 by record_path::offset_commit on Broker needs [Group Read, Topic Read];
     /// Several groups from 8.
     OffsetFetch 0..=10 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
     /// Several keys from 4. librdkafka takes version 0 as the sign that a broker knows LZ4.
@@ -77,15 +77,15 @@ served! {
     /// Consumers find out whether their leader has lost records.
     OffsetForLeaderEpoch 0..=4 by record_path::offset_for_leader_epoch on Broker needs [Topic Describe];
     /// Clients say which partitions a transaction has; with 4 and later brokers do, for clients whose first batch they get (KIP-890).
-    AddPartitionsToTxn 0..=5 by transactions::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
+    AddPartitionsToTxn 0..=5 by record_path::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
     /// Of clients before KIP-890.
     AddOffsetsToTxn 0..=4 by transactions::add_offsets_to_txn on Broker needs [TransactionalId Write, Group Read];
     /// Each transaction has its own epoch from 5 on (KIP-890).
-    EndTxn 0..=5 by transactions::end_txn on Broker needs [TransactionalId Write];
+    EndTxn 0..=5 by record_path::end_txn on Broker needs [TransactionalId Write];
     /// Ends a transaction that hangs.
     WriteTxnMarkers 0..=2 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
     /// Members of the group are fenced from 3 on (KIP-447).
-    TxnOffsetCommit 0..=6 by transactions::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
+    TxnOffsetCommit 0..=6 by record_path::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
     /// Literal names alone in 0, as of the next two.
     DescribeAcls 0..=3 by security::describe_acls on Broker needs [Cluster Describe];
     /// One that is there already is a success.

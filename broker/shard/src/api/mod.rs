@@ -1,13 +1,18 @@
-//! What all request handlers use, and the handlers that read or write records.
+//! What all request handlers use, and the handlers whose load grows with the rate of records.
 //!
 //! - `call`: one request in progress; `authorize`: permission checks; `quotas`: throttles clients that exceed a quota;
+//! - `coordinate`: routes a request to its coordinator's shard; `merge`: combines the responses of several shards;
 //! - `old_versions`: error codes for clients that predate them;
-//! - `records`, `share`: the handlers; `record_path`: their entry points for the table of requests.
+//! - `records`, `share`, `offsets`, `transactions`: the handlers; `record_path`: their entry points for the table of requests.
 
 pub mod authorize;
 pub mod call;
+pub mod coordinate;
+pub mod merge;
+pub mod offsets;
 pub mod old_versions;
 pub mod quotas;
 pub mod record_path;
 mod records;
 pub mod share;
+mod transactions;

@@ -15,6 +15,8 @@ macro_rules! handlers {
 }
 
 handlers! {
+    offsets::offset_commit,
+    offsets::txn_offset_commit,
     records::copy_records,
     records::delete_records,
     records::describe_producers,
@@ -24,4 +26,6 @@ handlers! {
     records::produce,
     share::share_acknowledge,
     share::share_fetch,
+    transactions::add_partitions_to_txn,
+    transactions::end_txn,
 }

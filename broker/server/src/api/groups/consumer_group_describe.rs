@@ -14,7 +14,7 @@ use protocol::messages::consumer_group_describe::{
 
 use super::consumer_group_heartbeat::is_enabled;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Asks the coordinators of the groups, each once.
 pub async fn handle(call: Call) -> Answer {

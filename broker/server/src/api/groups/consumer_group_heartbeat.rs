@@ -10,7 +10,7 @@ use protocol::messages::consumer_group_heartbeat::{
 };
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::shard::Shard;
 
 /// The feature that stands for this protocol.

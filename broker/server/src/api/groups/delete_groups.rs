@@ -11,7 +11,7 @@ use protocol::ErrorCode;
 use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// Asks the coordinator of each group, once even if it is named twice.
 pub async fn handle(call: Call) -> Answer {

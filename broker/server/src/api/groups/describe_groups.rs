@@ -9,7 +9,7 @@ use coord::security::{Operation, ResourceType};
 use protocol::messages::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Asks the coordinators of the groups, each once.
 pub async fn handle(call: Call) -> Answer {

@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 use protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// Before this version the name of the protocol was not nullable.
 const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;

@@ -7,7 +7,7 @@ use coord::security::{Operation, ResourceType};
 use protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// From this version on several members may leave with one request.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;

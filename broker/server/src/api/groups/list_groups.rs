@@ -8,7 +8,7 @@ use coord::security::{Operation, ResourceType};
 use protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Asks all coordinators; one that is loading is the error of the whole answer, as in Kafka.
 pub async fn handle(call: Call) -> Answer {

@@ -13,7 +13,7 @@ use protocol::messages::offset_delete::{
 };
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::api::merge::merge_by_name;
 
 /// Asks the group's coordinator.

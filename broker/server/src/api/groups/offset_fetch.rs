@@ -12,9 +12,9 @@ use protocol::messages::offset_fetch::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
-use super::topic_ids::TopicNames;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
+use broker_shard::api::offsets::topic_ids::TopicNames;
 
 /// From this version on there may be several groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;

@@ -16,7 +16,7 @@ use protocol::messages::streams_group_describe::{
 
 use super::streams_group_heartbeat::check_enabled;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate;
+use crate::api::coordinate;
 
 /// The topology description status of a broker that stores none.
 const NOT_STORED: i8 = 1;

@@ -10,7 +10,7 @@ use protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResp
 
 use super::streams_topics;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::shard::Shard;
 
 /// Asks the group's coordinator, and starts to create the internal topics that it names.

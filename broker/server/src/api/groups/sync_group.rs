@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 use protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// From this version on the request says which protocol it is about.
 const FIRST_VERSION_WITH_PROTOCOL: i16 = 5;

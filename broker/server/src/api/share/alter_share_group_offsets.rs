@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::access::{self, error_fields};
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// Resets all valid partitions at once.
 pub async fn handle(call: Call) -> Answer {

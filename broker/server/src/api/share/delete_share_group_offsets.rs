@@ -12,7 +12,7 @@ use protocol::messages::delete_share_group_offsets::{
 
 use super::access::{self, error_fields};
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::access::{self, error_fields};
 use super::session::by_topic;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate;
+use crate::api::coordinate;
 
 /// Describes each group once.
 pub async fn handle(call: Call) -> Answer {

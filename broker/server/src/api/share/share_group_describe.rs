@@ -12,7 +12,7 @@ use protocol::messages::share_group_describe::{
 
 use super::access;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate;
+use crate::api::coordinate;
 
 /// Describes each group once.
 pub async fn handle(call: Call) -> Answer {

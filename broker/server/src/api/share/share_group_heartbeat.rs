@@ -6,7 +6,7 @@ use protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
 use super::access;
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
 /// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {

@@ -10,7 +10,7 @@ use protocol::messages::describe_transactions::{
 };
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Asks the coordinator of each id.
 pub async fn handle(call: Call) -> Answer {

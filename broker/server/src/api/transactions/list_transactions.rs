@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 use protocol::messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 
 use crate::api::call::{Answer, Call};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
+use crate::api::coordinate::{self, CoordinatorRequest};
 
 /// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -13,7 +13,7 @@ use crate::api::call::Call;
 
 /// The names and ids of a request's topics. They go to the coordinator with the request, because its shard may have another image.
 #[derive(Debug, Clone)]
-pub(crate) struct TopicNames {
+pub struct TopicNames {
     names: BTreeMap<Uuid, Arc<str>>,
     ids: BTreeMap<Arc<str>, Uuid>,
 }

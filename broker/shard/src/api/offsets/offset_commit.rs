@@ -13,9 +13,9 @@ use protocol::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
+use super::topic_ids::{TopicNames, check_commit};
 use crate::api::call::{Answer, Call, Refusal};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest, Patience};
-use crate::api::groups::topic_ids::{TopicNames, check_commit};
+use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::api::merge::merge_by_name;
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;

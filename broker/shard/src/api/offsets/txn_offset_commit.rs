@@ -22,9 +22,9 @@ use protocol::messages::txn_offset_commit::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
+use super::topic_ids::{TopicNames, check_commit};
 use crate::api::call::{Answer, Call, Refusal};
-use crate::api::coordinators::coordinate::{self, CoordinatorRequest};
-use crate::api::groups::topic_ids::{TopicNames, check_commit};
+use crate::api::coordinate::{self, CoordinatorRequest};
 use crate::api::merge::merge_by_name;
 use crate::shard::Shard;
 
