@@ -50,10 +50,7 @@ pub async fn handle(call: Call) -> Answer {
         listener: call.listener(),
         address: &call.own_listener().advertised,
         authorize: &authorize,
-        has_topic: ensured.map_err(|error| match error {
-            ErrorCode::UNSUPPORTED_VERSION => error,
-            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        }),
+        has_topic: ensured.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE),
         cluster: topic.filter(|_| shard.broker.cluster.is_some()).map(|topic| (&*image, topic)),
     };
     call.respond(&here.response(&request, call.version))
@@ -128,12 +125,7 @@ impl Here<'_> {
         let outcome = match key_type {
             _ if let Err(refused) = (self.authorize)(key_type, key) => Err((refused, refused.message())),
             GROUP | TRANSACTION => {
-                self.has_topic.and_then(|()| self.home_of(key)).map_err(|error| match error {
-                    ErrorCode::UNSUPPORTED_VERSION => {
-                        (error, "Transactions are not available in this version of the broker.")
-                    }
-                    _ => (error, ""),
-                })
+                self.has_topic.and_then(|()| self.home_of(key)).map_err(|error| (error, ""))
             }
             SHARE if version >= FIRST_VERSION_WITH_SHARE && is_share_key(key) => {
                 Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, ""))
