@@ -169,14 +169,14 @@ impl<S: HasMesh> Mesh<S> {
             self.note_local_call();
             return Either::Left(begin_here(boxed(f, &self.attached())));
         }
-        let (caller, answered) = self.expect_answer(target);
-        let message = move |state: &Rc<S>| caller.answer(state, boxed(f, state));
+        let (caller, answered) = self.expect_response(target);
+        let message = move |state: &Rc<S>| caller.respond(state, boxed(f, state));
         self.inboxes[target.0].push(self.id, Box::new(message));
         Either::Right(answered)
     }
 
-    /// Counts a call to another shard, and returns both ends of its answer.
-    fn expect_answer<R>(&self, target: ShardId) -> (Caller<R>, impl Future<Output = R> + use<S, R>) {
+    /// Counts a call to another shard, and returns both ends of its response.
+    fn expect_response<R>(&self, target: ShardId) -> (Caller<R>, impl Future<Output = R> + use<S, R>) {
         bump(&self.counters.calls);
         bump_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
@@ -291,7 +291,7 @@ impl<S: HasMesh> Mesh<S> {
     }
 }
 
-/// Where the answer to a call from another shard goes.
+/// Where the response to a call from another shard goes.
 struct Caller<R> {
     home: ShardId,
     sender: oneshot::Sender<R>,
@@ -299,16 +299,16 @@ struct Caller<R> {
 
 impl<R: Send + 'static> Caller<R> {
     /// Begins `future` on this shard, and sends its output to the caller's.
-    fn answer<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
+    fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
         let Caller { home, sender } = self;
-        // For the guard: work on this shard until the answer is on its way.
+        // For the guard: work on this shard until the response is sent.
         let working = state.mesh().pulse().begin();
         let state = Rc::clone(state);
         begin(future, move |output| {
             let here = state.mesh().id;
             let deliver = move |state: &Rc<S>| {
                 state.mesh().answered(here);
-                // The caller may have given up; nobody misses the answer then.
+                // The caller may have dropped the call.
                 let _ = sender.send(output);
             };
             state.mesh().inboxes[home.0].push(here, Box::new(deliver));

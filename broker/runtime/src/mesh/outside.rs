@@ -29,7 +29,7 @@ impl<S> MeshSeed<S> {
 /// Sends the output, and then tells the guard that the work is done. A closure in `call` would be compiled once per call site.
 fn send_to<R, W>(caller: oneshot::Sender<R>, working: W) -> impl FnOnce(R) {
     move |output| {
-        // The caller may have given up.
+        // The caller may have dropped the call.
         let _ = caller.send(output);
         drop(working);
     }

@@ -327,18 +327,15 @@ fn the_end_of_one_side_ends_what_the_other_waits_for_and_a_new_link_can_be_opene
     });
 }
 
+fn hello_to_node_1() -> [u8; OPENING_BYTES] {
+    let (from, to, nonce) = (BrokerId(9), BrokerId(1), handshake::nonce());
+    Hello { purpose: Purpose::Replication, from, to, shard: 0, cluster_id: Uuid::nil(), nonce }.encode()
+}
+
 /// What a peer that has proved itself may still do wrong.
 fn after_handshake(address: SocketAddr, bytes: &[u8]) {
     let mut stream = StdStream::connect(address).expect("connected");
-    let hello = Hello {
-        purpose: Purpose::Replication,
-        from: BrokerId(9),
-        to: BrokerId(1),
-        shard: 0,
-        cluster_id: Uuid::nil(),
-        nonce: handshake::nonce(),
-    }
-    .encode();
+    let hello = hello_to_node_1();
     stream.write_all(&hello).expect("sent");
     let mut challenge = [0; OPENING_BYTES];
     stream.read_exact(&mut challenge).expect("a challenge");
@@ -399,15 +396,7 @@ fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
     on_executor(|pulse| async move {
         let node = Node::new(1, SECRET, &pulse);
         let address = node.socket_address();
-        let hello = Hello {
-            purpose: Purpose::Replication,
-            from: BrokerId(9),
-            to: BrokerId(1),
-            shard: 0,
-            cluster_id: Uuid::nil(),
-            nonce: handshake::nonce(),
-        }
-        .encode();
+        let hello = hello_to_node_1();
         let (done, mut finished) = mpsc::unbounded_channel();
         let peers = std::thread::spawn(move || {
             for sent in [&[][..], &hello[..1], &hello, &[super::cipher::FIRST_BYTE]] {
