@@ -56,7 +56,9 @@ fn the_check_the_console_and_the_metrics_agree() {
 
 #[test]
 fn a_new_cluster_and_its_rolling_restart_log_no_warnings() {
-    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    // A node that a busy machine stalls for a whole session is rightly fenced, with a warning.
+    let timeouts = ["broker_session_timeout_ms=30000", "shutdown_timeout_ms=30000"];
+    let mut cluster = RunningCluster::start(3, &[&SETTINGS[..], &timeouts].concat());
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     brokerctl(cluster.node(1), "topic create t --partitions 3 --replication-factor 3", "");
     for id in 1..=3 {

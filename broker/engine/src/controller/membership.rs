@@ -251,6 +251,8 @@ pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
             Ok(Err(error)) => {
                 broker_log::warn!(error = error.name(), "the active controller rejected a heartbeat")
             }
+            // `leave` reports a shutdown that was not approved. After it, this node takes no part in the quorum.
+            Err(_) if shard.metadata().membership.is_leaving.get() || shard.is_closing() => {}
             Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }
         let pause = if is_fenced { interval.min(PAUSE) } else { interval };
