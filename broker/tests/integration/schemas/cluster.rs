@@ -119,11 +119,13 @@ fn a_controller_without_a_quorum_does_not_report_the_registry_as_empty() {
 #[test]
 fn a_leader_that_restarts_without_its_followers_serves_the_committed_ids() {
     let (cluster, (id, leader), followers) = leader_and_followers();
+    // A later batch shows that id 1 is committed. That of `c` is not appended if the followers are fenced first.
+    wait_until(|| registry(&leader).send(&registration("b", "JSON", "{}")).0 == 200);
     followers.iter().for_each(RunningBroker::suspend);
-    assert_eq!(registry(&leader).send(&registration("b", "JSON", "{}")).0, 500);
+    assert_eq!(registry(&leader).send(&registration("c", "JSON", "true")).0, 500);
     let leader = cluster.join_in(leader.kill(), id, &HTTP_PORTS);
     wait_until(|| registry(&leader).send("GET /schemas/ids/1").0 == 200);
-    registry(&leader).expect("GET /schemas/ids/2 => !500");
+    registry(&leader).expect("GET /schemas/ids/3 => !500");
     followers.iter().for_each(RunningBroker::resume);
     wait_until(|| registry(&leader).send("GET /subjects/a/versions").0 == 200);
 }
