@@ -110,7 +110,10 @@ fn partitions_move_to_a_broker_that_joins_and_one_that_is_decommissioned_holds_n
     assert_eq!(replicas_of(&json(through, "cluster"), 4), 0);
 
     let moved = brokerctl(through, "partition move orders:0,1 --to 4,1,2", "");
-    assert_eq!(moved, "orders-0 reassigned to 4,1,2\norders-1 reassigned to 1,2,4\n");
+    // Each reassignment is reported when it completes.
+    let mut moved: Vec<&str> = moved.lines().collect();
+    moved.sort_unstable();
+    assert_eq!(moved, ["orders-0 reassigned to 4,1,2", "orders-1 reassigned to 1,2,4"]);
     wait_until(|| replicas(&fourth, "orders").0[..2] == [vec![4, 1, 2], vec![1, 2, 4]]);
     assert!(brokerctl(through, "partition list", "").contains("No reassignments are in progress"));
     assert_eq!(try_brokerctl(through, "partition cancel orders:0", "").expect_err("nothing to cancel").0, 4);
