@@ -216,8 +216,9 @@ fn a_corrupt_first_chunk_is_reported_instead_of_being_skipped() {
     let broker = repaired_after(broker, &flags, remove);
     await_problem(&broker, "no chunk is known for offsets 0 to 0");
     bucket.await_cleanup(&broker);
-    fs::write(&first, intact).unwrap();
-    assert!(refusal(&broker, "log rebuild t --execute").contains("choose a generation"));
+    replace_object(&first, &intact);
+    let refused = refusal(&broker, "log rebuild t --execute");
+    assert!(refused.contains("choose a generation"), "{refused}");
     run(&broker, &format!("log rebuild t --generation {} --execute", generation.display()));
     assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
 }

@@ -92,7 +92,7 @@ fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
     wait_until(|| bucket.objects("damaged").iter().any(|path| !path.to_string_lossy().contains('#')));
     let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&["remote_scrub_bytes_per_second=0"]));
     await_problem(&broker, "checksum mismatch");
-    fs::write(chunk, intact).unwrap();
+    replace_object(&chunk, &intact);
     run(&broker, "cluster --wait 60");
     wait_until(|| bucket.objects("damaged").is_empty());
 }

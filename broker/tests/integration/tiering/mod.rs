@@ -100,6 +100,13 @@ fn corrupt(text: &str, path: &Path) {
     file.write_all_at(&[text.as_bytes()[0] ^ 1], position_of(text, path).unwrap() as u64).unwrap();
 }
 
+/// Replaces an object atomically, as an object store does. With `fs::write`, a running broker could find it empty.
+fn replace_object(path: &Path, content: &[u8]) {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    std::io::Write::write_all(&mut file, content).unwrap();
+    file.persist(path).unwrap();
+}
+
 /// Copies the files that are new in a directory. Files that are deleted during the copy are skipped.
 fn copy_new(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
