@@ -148,6 +148,14 @@ impl RunningBroker {
     /// Stops it with SIGSTOP. Its ports stay open, so the controller does not fence it at once.
     pub fn suspend(&self) {
         self.signal("-STOP");
+        // The signal reaches one thread first, and the others keep serving until that one is scheduled.
+        wait_until(|| {
+            let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("it exists");
+            threads
+                .flatten()
+                .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok())
+                .all(|stat| stat.contains(") T ") || stat.contains("(iou-"))
+        });
     }
 
     /// Continues it after [`Self::suspend`].
