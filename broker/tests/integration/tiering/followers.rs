@@ -87,7 +87,8 @@ fn it_uploads_a_lost_chunk_again_when_it_returns() {
 #[test]
 fn it_keeps_its_part_of_a_lost_chunk_until_the_offsets_are_given_up() {
     let bucket = Bucket::new();
-    let mut cluster = start(&bucket, &[], "1,2");
+    // Both records must be in one chunk, and a restore point in progress would end it after the first.
+    let mut cluster = start(&bucket, &["restore_point_interval_ms=0"], "1,2");
     brokerctl(cluster.node(3), "produce t", "record\n");
     cluster.terminate(2);
     brokerctl(cluster.node(3), "produce t", "missed\n");

@@ -253,14 +253,14 @@ fn a_corrupt_object_stops_the_consumer_and_fails_the_health_check() {
     let path = bucket.objects("chunks").remove(0);
     tier(&broker, "t", "", &numbers(6..=9));
     let intact = fs::read(&path).unwrap();
-    fs::write(&path, [&[1], &intact[1..]].concat()).unwrap();
+    replace_object(&path, &[&[1], &intact[1..]].concat());
     assert!(refusal(&broker, "--timeout 1 consume t").contains("KAFKA_STORAGE_ERROR"));
     wait_until(|| {
         try_brokerctl(&broker, "--timeout 1 consume t", "").is_err()
             && try_brokerctl(&broker, "cluster --check", "")
                 .is_err_and(|(_, error)| error.contains("is corrupt: checksum mismatch"))
     });
-    fs::write(&path, intact).unwrap();
+    replace_object(&path, &intact);
     assert_eq!(run(&broker, "consume t"), numbers(1..=9));
 }
 
