@@ -25,10 +25,7 @@ pub async fn handle(call: Call) -> Answer {
     let begun = match request.transactional_id.as_deref() {
         _ if !is_valid(&request) => Err(ErrorCode::INVALID_REQUEST),
         _ if let Err(refused) = authorized(&call, &request) => Err(refused),
-        None => {
-            let next = call.shard.metadata.producer_ids.next(&call.shard).await;
-            next.map(|id| Producer { id: id.0, epoch: 0 }).map_err(|error| error.code())
-        }
+        None => call.shard.control.next_producer_id(&call.shard).await.map(|id| Producer { id, epoch: 0 }),
         Some(transactional_id) => {
             let expected = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let init = Request::Init {
