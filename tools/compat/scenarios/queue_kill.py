@@ -100,6 +100,11 @@ class Worker:
         self.process = subprocess.Popen([Path(__file__).parents[1] / client / "run", "worker", self.name, QUEUE, log], stdin=subprocess.PIPE)
         atexit.register(self.process.kill)
 
+    def close(self) -> bool:
+        """Returns whether it has exited without an error."""
+        self.process.communicate(timeout=TIMEOUT_SECONDS)
+        return self.process.returncode == 0
+
 
 class Scenario:
     def __init__(self, cluster: Cluster, seed: int) -> None:
@@ -181,15 +186,16 @@ class Scenario:
         consumer.close()
         return letters
 
-    def conclude(self, report: Report) -> None:
+    def conclude(self, report: Report, successor: int) -> None:
         def lags() -> list[bytes]:
             return subprocess.check_output([os.environ["FRANZ_GO"], "share-lags", QUEUE]).split()
 
         report.check(self.producer.flush(TIMEOUT_SECONDS) == 0, f"{len(self.values)} records are produced")
+        # After a leader change a client may discard records without releasing them. As in Kafka, they stay locked until it closes.
+        report.check(all(worker.close() for worker in self.workers), "the workers close without an error")
+        last = Worker(successor, self.history.path)
         wait_until(lambda: f"the lags are 0: {lags()}", lambda: lags() == [b"0"] * PARTITIONS, TIMEOUT_SECONDS, pause=0.5)
-        for worker in self.workers:
-            worker.process.communicate(timeout=TIMEOUT_SECONDS)
-        report.check(all(worker.process.returncode == 0 for worker in self.workers), "the workers close without an error")
+        report.check(last.close(), "a new worker finishes the remaining records")
         history, letters = self.history, self.dead_letters()
         history.update()
         # An accept may take effect although a kill loses its response.
@@ -224,7 +230,7 @@ def main() -> int:
             topic = (OFFSETS, QUEUE, DEAD_LETTERS)[kill % 3]
             report.say(f"{kill + 1}: killed {scenario.kill_worker(len(CLIENTS) + kill)}, and node {scenario.kill_leader(topic)}, a leader of {topic}")
             scenario.await_workers()
-        scenario.conclude(report)
+        scenario.conclude(report, len(CLIENTS) + options.kills)
     except RuntimeError as error:
         report.check(False, str(error))
     return report.close(cluster)
