@@ -10,6 +10,11 @@ pub(crate) fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((element.data, rest))
 }
 
+/// Whether the first element is longer than `bytes`.
+pub(crate) fn is_truncated(bytes: &[u8]) -> bool {
+    Any::from_der(bytes).is_err_and(|error| error.is_incomplete())
+}
+
 /// An element whose content is the concatenation of `parts`.
 pub(crate) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();

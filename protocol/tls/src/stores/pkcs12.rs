@@ -5,7 +5,7 @@ use p12_keystore::{CertificateBag, Pkcs12Archive};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::store::{Purpose, Store};
-use crate::der::{SEQUENCE, element};
+use crate::der::{SEQUENCE, element, is_truncated};
 
 pub(super) const CONVERSION: &str =
     "convert it with: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12";
@@ -23,6 +23,7 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) 
                 (Error::MacError(_), ..) => {
                     "the store password is wrong, or the PKCS#12 file is corrupt".to_owned()
                 }
+                _ if is_truncated(bytes) => "the PKCS#12 file is truncated; copy it again".to_owned(),
                 (error, ..) => format!("cannot read it as PKCS#12 ({error}); {CONVERSION}"),
             }
         })?;
@@ -59,4 +60,17 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<Privat
 
 fn keys(archive: &Pkcs12Archive) -> Vec<PrivateKeyDer<'static>> {
     archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_file_gets_the_advice_to_convert_it() {
+        let file = element(SEQUENCE, &[&[0; 300]]);
+        let error = |bytes| parse(bytes, None, Purpose::Trust).err().unwrap();
+        assert!(error(&file).contains(CONVERSION));
+        assert!(error(&file[..200]).contains("is truncated"));
+    }
 }
