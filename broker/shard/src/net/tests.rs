@@ -535,7 +535,7 @@ fn thread_cpu_seconds(name: &str) -> (f64, f64) {
     fields.fold((0.0, 0.0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
-/// Not a test: `cargo test --release -p broker-server --lib -- --ignored --nocapture measure_receiving`.
+/// Not a test: `cargo test --release -p broker-shard --lib -- --ignored --nocapture measure_receiving`.
 #[test]
 #[ignore = "a measurement"]
 fn measure_receiving_and_answering() {

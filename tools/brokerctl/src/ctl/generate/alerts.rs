@@ -410,7 +410,7 @@ mod tests {
         for table in tables {
             assert!(
                 page.contains(&table),
-                "docs/monitor.md is out of date: UPDATE_DOCS=1 cargo test -p brokerctl generate"
+                "docs/monitor.md is out of date: UPDATE_DOCS=1 cargo test --lib generate"
             );
         }
     }
