@@ -70,7 +70,9 @@ enum Command {
 fn main() -> ExitCode {
     // Before any thread starts. A failure is reported when Kerberos is used.
     let _ = client_security::JvmOptions::from_environment().apply_krb5_conf();
-    let result = match Cli::parse().command {
+    let command = Cli::parse().command;
+    let is_distorted = cfg!(debug_assertions) && !matches!(command, Command::Compare(_));
+    let result = match command {
         Command::Commits(args) => commits::run(&args),
         Command::Compare(args) => compare::run(&args),
         Command::Discard(args) => discard::run(&args),
@@ -79,7 +81,12 @@ fn main() -> ExitCode {
         Command::Limits { args, json } => limits::run(&args, json),
     };
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            if is_distorted {
+                terminal::tell("bench: a development build distorts results; use: cargo build --release");
+            }
+            ExitCode::SUCCESS
+        }
         Err(error) => {
             // A broker's own words may be among it.
             terminal::tell(printable(&format!("bench: {error}")));

@@ -125,6 +125,14 @@ fn a_run_says_that_it_waits_for_an_offline_partition() {
     assert!(first.contains("for every partition of 't' to have a leader"), "{first}");
 }
 
+#[test]
+fn a_development_build_says_that_its_results_are_distorted() {
+    let discard = Discard::start();
+    let output = discard.produce("").stderr(Stdio::piped()).output().expect("bench starts");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(errors.contains("a development build distorts results"), cfg!(debug_assertions), "{errors}");
+}
+
 fn interrupt(process: &Child) {
     assert!(status(Command::new("kill").args(["-INT", &process.id().to_string()])).success());
 }

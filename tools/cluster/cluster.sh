@@ -64,6 +64,7 @@ start() {
     for ((n = 1; n <= nodes; n++)); do
         is_running "$n" || { start_node "$n"; started+=("$n"); }
     done
+    [[ $broker != */debug/broker ]] || echo "using the development build $broker; for benchmarks, set BROKER to a release build" >&2
     for n in "${started[@]}"; do
         until [[ -f $dir/$n/ready.json ]]; do
             is_running "$n" || { echo "node $n exited during startup:" >&2; tail -n 5 "$dir/$n/log" >&2; exit 1; }
