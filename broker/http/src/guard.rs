@@ -50,6 +50,7 @@ fn has_own_host(admin: &Admin, request: &Request) -> bool {
     request.header(header::HOST).map(host_name).is_none_or(is_own)
 }
 
+/// The response to a request without the admin token.
 pub fn missing_token() -> Response {
     Response::text(
         401,

@@ -22,6 +22,7 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 /// What TLS says about a connection.
 #[derive(Debug, Clone, Default)]
 pub struct Channel {
+    /// False for plain HTTP.
     pub is_encrypted: bool,
     /// The client's verified certificate, in DER.
     pub certificate: Option<Arc<[u8]>>,
@@ -29,8 +30,9 @@ pub struct Channel {
 
 /// A response whose body may be a stream.
 pub struct Reply {
+    /// The status and headers, and the body unless it is a stream.
     pub response: Response,
-    pub stream: Option<LocalBoxStream<'static, Bytes>>,
+    pub(crate) stream: Option<LocalBoxStream<'static, Bytes>>,
 }
 
 impl From<Response> for Reply {
@@ -57,8 +59,9 @@ pub struct Request {
     pub headers: HeaderMap,
     /// Who asks.
     pub peer: SocketAddr,
+    /// The connection's TLS state.
     pub channel: Channel,
-    pub body: Body,
+    pub(crate) body: Body,
     /// What the body names, for the audit log.
     pub audit: std::rc::Rc<AuditNotes>,
 }

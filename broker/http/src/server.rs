@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::{io, thread};
 
-use broker_server::client_metrics::{Jobs, Store};
 use broker_server::shard::http::RegistryJobs;
 use futures::FutureExt;
 use socket2::Socket;
@@ -13,12 +12,11 @@ use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
 use crate::access::Port;
-use crate::console::groups::lag;
 use crate::http::{Reply, spawn};
 use crate::listener::{Handler, Listener};
 use crate::proxy::Proxy;
+use crate::registry;
 use crate::state::Admin;
-use crate::{client_metrics, history, pages, registry};
 
 const LOGGER: &str = "broker::admin::server";
 
@@ -37,13 +35,13 @@ pub struct Sockets {
 }
 
 /// Starts a thread's background tasks, and returns its handler.
-type Setup = Box<dyn FnOnce(&'static Admin) -> Handler + Send>;
+pub type Setup = Box<dyn FnOnce(&'static Admin) -> Handler + Send>;
 
 /// Serves the sockets for the rest of the process's life.
 pub fn start(
     admin: Arc<Admin>,
     sockets: Sockets,
-    client_metrics_jobs: Jobs,
+    admin_port: Setup,
     registry_jobs: RegistryJobs,
 ) -> io::Result<()> {
     let (admin, mut registry_jobs): (&'static Admin, _) = (Box::leak(Box::new(admin)), Some(registry_jobs));
@@ -64,11 +62,8 @@ pub fn start(
         serve(admin, Port::Proxy, socket, setup)?;
     }
     let setup: Setup = Box::new(|admin| {
-        spawn(lag::run_sampler(admin));
-        spawn(history::keep(admin));
-        spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
         spawn(registry::serve_shards(admin, registry_jobs));
-        Box::new(move |request| pages::answer(admin, request).map(Reply::from).boxed_local())
+        admin_port(admin)
     });
     serve(admin, Port::Admin, sockets.admin, setup)
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 
 use broker_engine::node::BrokerInfo;
-use broker_http as admin;
 
 /// Appears whole or not at all, so that a reader never sees half of it.
 pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
@@ -13,7 +12,7 @@ pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
         "kafka": info.main_listener().address.to_string(),
         "zookeeper": info.zookeeper_address.get().map(|address| address.to_string()),
         "advertised": info.main_listener().advertised.to_string(),
-        "listeners": info.listeners.iter().map(admin::pages::listener).collect::<Vec<_>>(),
+        "listeners": info.listeners.iter().map(broker_admin::pages::listener).collect::<Vec<_>>(),
         "admin": info.admin_address.to_string(),
         "schema_registry": info.schema_registry_address,
         "http_proxy": info.http_proxy_address,

@@ -17,7 +17,7 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::node::{BrokerInfo, Budgets, Error};
 use broker_engine::rejections::Rejections;
-use broker_http::{self as admin, Admin};
+use broker_http::Admin;
 use broker_runtime::clock::DeletionClock;
 use broker_runtime::mesh::mesh;
 use broker_runtime::{self as runtime, Background, ExecutorOptions, Guard, Pulse, memory};
@@ -136,7 +136,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     let (registry, _registry_port) = registry.map(Listeners::into_parts).unzip();
     let (proxy, _proxy_port) = proxy.map(Listeners::into_parts).unzip();
     let [registry, proxy] = [registry, proxy].map(|sockets| sockets?.pop());
-    let http = admin::server::Sockets { admin: admin.pop().expect("one was asked for"), registry, proxy };
+    let http =
+        broker_http::server::Sockets { admin: admin.pop().expect("one was asked for"), registry, proxy };
     let (zookeeper, _zookeeper_port) = zookeeper.map(Listeners::into_parts).unzip();
     let (internal, _internal_port) = internal.map(Listeners::into_parts).unzip();
     let sockets = Sockets {
@@ -217,7 +218,7 @@ fn advertised(listener: &Listener, actual_port: u16) -> HostPort {
 struct Sockets {
     /// For each listener one for each shard.
     kafka: Vec<Vec<TcpListener>>,
-    http: admin::server::Sockets,
+    http: broker_http::server::Sockets,
     /// One for each shard, or none at all.
     internal: Vec<TcpListener>,
     /// For ZooKeeper's clients: one for each shard, or none at all.
@@ -274,8 +275,13 @@ impl Broker {
             Arc::clone(&client_metrics),
             Arc::clone(&http),
         ));
-        admin::server::start(Arc::clone(&admin), sockets.http, client_metrics_jobs, registry_jobs)
-            .map_err(|error| Error::system("cannot serve HTTP", error))?;
+        broker_http::server::start(
+            Arc::clone(&admin),
+            sockets.http,
+            broker_admin::setup(client_metrics_jobs),
+            registry_jobs,
+        )
+        .map_err(|error| Error::system("cannot serve HTTP", error))?;
         for seed in seeds {
             let id = seed.id();
             let task = ShardTask {
@@ -381,6 +387,7 @@ impl Broker {
             advertised = %main.advertised,
             admin = %self.info.admin_address,
             shards = self.info.shards(),
+            build = broker_admin::pages::BUILD,
             start_ms = self.info.started.elapsed().as_millis() as u64,
             "ready"
         );

@@ -76,6 +76,7 @@ fn a_bundle_tells_of_everything_and_of_no_secret() {
         "LOG DIRECTORY",
         "==== brokerctl topic describe orders",
         "broker_uptime_seconds",
+        if cfg!(debug_assertions) { "build=\"development\"" } else { "build=\"release\"" },
         "newest",
         "failed: ",
     ] {

@@ -12,12 +12,16 @@ use crate::http::{Request, Response};
 /// One of the HTTP ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Port {
+    /// Metrics, health checks and the console.
     Admin,
+    /// The schema registry.
     Registry,
+    /// The HTTP proxy.
     Proxy,
 }
 
 impl Port {
+    /// All ports, in the order of their numeric values.
     pub const ALL: [Port; 3] = [Port::Admin, Port::Registry, Port::Proxy];
 
     /// The client id in quotas and in the audit log.
@@ -28,7 +32,7 @@ impl Port {
 
 /// The kinds of requests that are throttled separately, as the connections of Kafka clients are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Traffic {
+pub(crate) enum Traffic {
     Produce,
     Consume,
     Other,
@@ -44,11 +48,13 @@ impl Traffic {
     }
 }
 
+/// The authenticated client of a request.
 #[derive(Clone)]
 pub struct Caller {
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
+    /// Its principal and address.
     pub session: Session,
-    pub port: Port,
+    pub(crate) port: Port,
     /// `None` for the node itself, and for whoever has its permissions.
     pub policy: Option<Arc<Policy>>,
 }
@@ -61,14 +67,17 @@ impl Caller {
             .is_none_or(|policy| policy.authority(&self.session).shows(operation, resource_type, name))
     }
 
+    /// [`Caller::may`] for the cluster resource.
     pub fn may_on_cluster(&self, operation: Operation) -> bool {
         self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
+    /// Whether it may describe the topic.
     pub fn sees_topic(&self, name: &str) -> bool {
         self.may(Operation::Describe, ResourceType::Topic, name)
     }
 
+    /// Whether it may describe the subject's topic.
     pub fn sees_subject(&self, subject: &str) -> bool {
         self.sees_topic(schemas::registry::subject::topic_of(subject))
     }
@@ -92,10 +101,12 @@ impl Caller {
         ))
     }
 
+    /// [`Caller::require`] for the cluster resource.
     pub fn require_on_cluster(&self, operation: Operation) -> Result<(), Response> {
         self.require(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
+    /// Whether it is exempt from ACLs.
     pub fn is_super_user(&self) -> bool {
         self.policy.as_ref().is_none_or(|policy| policy.is_super_user(&self.session.principal))
     }

@@ -72,6 +72,7 @@ impl Login {
     }
 }
 
+/// Verifies credentials, and keeps the console's sessions.
 pub struct Logins {
     shards: Outside<Shard>,
     link: Arc<HttpLink>,
@@ -99,7 +100,7 @@ fn password(authorization: &str) -> Option<Proof> {
 }
 
 impl Logins {
-    pub fn new(shards: Outside<Shard>, link: Arc<HttpLink>) -> Logins {
+    pub(crate) fn new(shards: Outside<Shard>, link: Arc<HttpLink>) -> Logins {
         let (policy, verified, sessions) = Default::default();
         Logins {
             shards,
@@ -221,6 +222,7 @@ impl Logins {
         Some(token)
     }
 
+    /// Invalidates a session token.
     pub fn close_session(&self, token: &str) {
         self.sessions.lock().expect(UNPOISONED).remove(&self.key("session", token.as_bytes()));
     }

@@ -31,6 +31,7 @@ fn with_retry_after(response: Response, wait: Duration) -> Response {
     response.with(header::RETRY_AFTER, &retry_seconds(wait).to_string())
 }
 
+/// Delays the requests of callers who exceed a quota.
 pub struct Throttles {
     shards: Outside<Shard>,
     until: Mutex<RecentMap<Key, Option<Instant>>>,
@@ -55,7 +56,7 @@ fn key(caller: &Caller) -> Option<Key> {
 }
 
 impl Throttles {
-    pub fn new(shards: Outside<Shard>) -> Throttles {
+    pub(crate) fn new(shards: Outside<Shard>) -> Throttles {
         Throttles { shards, until: Mutex::default() }
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use coord::metadata::TopicImage;
 
 use super::producer::check_partition;
-use crate::console::records::Positions;
 use crate::http::Response;
+use crate::kafka::Positions;
 
 /// The next offset of each partition.
 pub type Offsets = BTreeMap<i32, i64>;

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use super::producer::check_partition;
-use crate::console::kafka;
 use crate::http::Response;
+use crate::kafka;
 
 pub fn not_found() -> Response {
     Response::error(404, "no route for this method and path; see docs/http-records.md")

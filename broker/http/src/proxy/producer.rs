@@ -17,9 +17,9 @@ use tokio::sync::{Notify, oneshot};
 use uuid::Uuid;
 
 use crate::access::Caller;
-use crate::console::kafka;
-use crate::console::operator::Operator;
 use crate::http::{Response, spawn};
+use crate::kafka;
+use crate::kafka::Operator;
 use crate::state::Admin;
 
 const BATCH_BYTES: usize = 256 << 10;

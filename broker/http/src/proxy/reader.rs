@@ -21,9 +21,8 @@ use super::context::{Context, RECORDS_MAX};
 use super::cursor::{self, Offsets};
 use super::reader_slots::Slot;
 use crate::access::quota_exceeded;
-use crate::console::kafka::{self, Fetched};
-use crate::console::records::partitions;
 use crate::http::{Query, Response};
+use crate::kafka::{self, Fetched};
 use crate::schema_store::Decoded;
 
 const DEFAULT_LIMIT: usize = 500;
@@ -87,7 +86,7 @@ impl Reader {
             "latest" => (Offsets::new(), OffsetSpec::LatestCommitted),
             text => (cursor::parse(&topic, text)?, OffsetSpec::Earliest),
         };
-        let selected = partitions(query, &topic)?;
+        let selected = kafka::partitions_to_read(query, &topic)?;
         if let Some(group) =
             query.get("group").filter(|_| !selected.iter().all(|partition| offsets.contains_key(partition)))
         {
@@ -124,7 +123,7 @@ impl Reader {
         self.topic = Some(topic)
             .filter(|topic| topic.id == self.topic.id)
             .ok_or_else(|| cursor::recreated(&self.topic))?;
-        let mut missing = partitions(&self.query, &self.topic)?;
+        let mut missing = kafka::partitions_to_read(&self.query, &self.topic)?;
         missing.retain(|partition| !self.offsets.contains_key(partition));
         let (client, leaders) =
             (&self.context.client(), kafka::leaders_in(&self.topic, missing.iter().copied()));

@@ -12,6 +12,6 @@ mod routes;
 mod service;
 mod validation;
 
-pub use call::Call;
-pub use routes::{is_change, route};
-pub use service::{answer, keep_current, serve_shards};
+pub(crate) use call::Call;
+pub use routes::{boxed_route, is_change};
+pub(crate) use service::{answer, keep_current, serve_shards};

@@ -29,6 +29,17 @@ pub fn is_change(method: &Method, path: &[&str]) -> bool {
     )
 }
 
+/// `route` for other crates, which would otherwise compile every handler again.
+#[inline(never)]
+pub fn boxed_route<'a>(
+    admin: &'a Admin,
+    caller: &'a Caller,
+    request: &'a mut Request,
+    path: &'a [&'a str],
+) -> futures::future::LocalBoxFuture<'a, Result<Response, Response>> {
+    Box::pin(route(admin, caller, request, path))
+}
+
 /// Answers a request whose path within the registry is `path`.
 pub async fn route(
     admin: &Admin,

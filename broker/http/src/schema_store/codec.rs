@@ -19,6 +19,7 @@ const JOB_BYTES: usize = 256 << 10;
 /// A key or value that starts with a schema id.
 #[derive(Clone)]
 pub struct Decoded {
+    /// The id in its first bytes.
     pub id: SchemaId,
     /// JSON text.
     pub json: Result<String, Error>,
@@ -95,7 +96,7 @@ impl SchemaStore {
         found
     }
 
-    pub fn source(&self, version: &Version) -> Result<Source, Error> {
+    pub(crate) fn source(&self, version: &Version) -> Result<Source, Error> {
         self.read(|state| state.source(version.context(), &version.schema))
     }
 
@@ -113,7 +114,7 @@ impl SchemaStore {
         .boxed_local()
     }
 
-    pub async fn inspect(&self, source: &Source, normalize: bool) -> Result<Inspection, Error> {
+    pub(crate) async fn inspect(&self, source: &Source, normalize: bool) -> Result<Inspection, Error> {
         Ok(serde_json::from_slice(
             self.run(Operation::Inspect(normalize), source, Vec::new()).await?.as_bytes(),
         )

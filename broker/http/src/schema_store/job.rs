@@ -23,11 +23,15 @@ pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
 pub enum Operation {
     /// Yields an [`Inspection`] as JSON. The argument says whether to normalize the text.
     Inspect(bool),
+    /// See `Parsed::serialized`.
     Serialize,
+    /// See `Parsed::resolved`.
     Resolve,
     /// The input is the writer's source. Yields a JSON array of problems.
     CheckReads,
+    /// Turns a record into JSON.
     Decode,
+    /// Checks a record against the schema.
     Validate,
     /// With the name of a Protobuf message.
     Encode(Option<String>),
@@ -36,7 +40,7 @@ pub enum Operation {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Inspection {
+pub(crate) struct Inspection {
     pub text: String,
     /// A hash of the normal form.
     pub fingerprint: Fingerprint,

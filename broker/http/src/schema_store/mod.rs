@@ -10,7 +10,9 @@ mod pool;
 mod store;
 mod worker;
 
-pub use codec::{Decoded, group_by_id};
-pub use job::{Inspection, Operation};
+pub use codec::Decoded;
+pub(crate) use codec::group_by_id;
+pub(crate) use job::Inspection;
+pub use job::Operation;
 pub use store::{Freshness, SchemaStore};
 pub use worker::run_schema_worker;

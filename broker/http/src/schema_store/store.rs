@@ -51,10 +51,12 @@ enum Exchanged {
 
 pub type Decision<'a> = dyn FnMut(&State) -> Result<Vec<Record>, Error> + 'a;
 
+/// This node's copy of the registry's state.
 pub struct SchemaStore {
     shards: Outside<Shard>,
     node_id: i32,
     is_clustered: bool,
+    /// The limit on the size of the state.
     pub memory_bytes_max: usize,
     replica: RwLock<Replica>,
     /// When the last read that reached the end of the log was sent. It is held while reading.
@@ -71,7 +73,7 @@ pub struct SchemaStore {
 }
 
 impl SchemaStore {
-    pub fn new(broker: &BrokerInfo, shards: Outside<Shard>) -> SchemaStore {
+    pub(crate) fn new(broker: &BrokerInfo, shards: Outside<Shard>) -> SchemaStore {
         SchemaStore {
             shards,
             node_id: broker.config.node_id,
@@ -104,6 +106,7 @@ impl SchemaStore {
         self.record_workers.expire();
     }
 
+    /// Reads the log as far as `freshness` requires.
     pub fn sync(&self, freshness: Freshness) -> LocalBoxFuture<'_, Result<(), Error>> {
         async move {
             let is_optional = self.may_be_stale(freshness);

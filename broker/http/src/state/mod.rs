@@ -16,31 +16,38 @@ use broker_server::shard::http::HttpLink;
 use crate::access::{Caller, Logins, Port, Throttles};
 use crate::schema_store::SchemaStore;
 use lag_history::LagHistory;
-pub(crate) use topic_cache::Topics;
+pub use topic_cache::Topics;
 use topic_cache::{RecentTopics, TopicCache};
 
 /// The state of the HTTP ports.
 pub struct Admin {
     /// This node's identity and settings.
-    pub(crate) broker: Arc<BrokerInfo>,
+    pub broker: Arc<BrokerInfo>,
     /// Calls into the shards.
-    pub(crate) shards: Outside<Shard>,
-    pub(crate) client_metrics: Arc<Collector>,
-    pub(crate) topics: TopicCache,
+    pub shards: Outside<Shard>,
+    /// The metrics that clients push.
+    pub client_metrics: Arc<Collector>,
+    /// All topics, as of a recent metadata offset.
+    pub topics: TopicCache,
     recent_topics: RecentTopics,
-    pub(crate) lag_history: LagHistory,
+    /// Recent lags of the groups that the console has shown.
+    pub lag_history: LagHistory,
     /// The host names of this node, in lower case.
     pub(crate) own_names: Vec<String>,
-    pub(crate) link: Arc<HttpLink>,
-    pub(crate) logins: Logins,
-    pub(crate) throttles: Throttles,
-    pub(crate) schemas: SchemaStore,
+    /// What the shards share with the HTTP threads.
+    pub link: Arc<HttpLink>,
+    /// Checks credentials, and keeps sessions.
+    pub logins: Logins,
+    /// Applies quotas.
+    pub throttles: Throttles,
+    /// This node's copy of the schema registry.
+    pub schemas: SchemaStore,
     /// The node itself, which has all permissions.
     pub(crate) node: Caller,
     /// Responses by port, and by class from 2xx to 5xx.
-    pub(crate) responses: [[AtomicU64; 4]; Port::ALL.len()],
+    pub responses: [[AtomicU64; 4]; Port::ALL.len()],
     /// Batches that schema validation has rejected.
-    pub(crate) invalid_batches: AtomicU64,
+    pub invalid_batches: AtomicU64,
     is_ready: AtomicBool,
 }
 
@@ -88,7 +95,7 @@ impl Admin {
     }
 
     /// The cluster id as clients see it.
-    pub(crate) async fn cluster_id(&self) -> String {
+    pub async fn cluster_id(&self) -> String {
         let find = |shard: &std::rc::Rc<Shard>| std::future::ready(shard.image().cluster_id());
         self.broker.cluster_id_text(self.shards.call(broker_engine::controller::CONTROLLER_SHARD, find).await)
     }

@@ -1,0 +1,138 @@
+//! Groups of all types. A group id can contain any character, so it is a query parameter.
+//!
+//! - `lag`: computes and samples their lag;
+//! - `offsets`: offset resets;
+//! - `share`: share groups.
+
+pub(crate) mod lag;
+pub(crate) mod offsets;
+mod share;
+
+use kafka_client::{GroupDescription, GroupMember};
+use serde_json::{Value, json};
+
+use crate::console::list::{Window, matches_id_and_state};
+use broker_http::http::{Request, Response};
+use broker_http::kafka::Operator;
+
+/// `GET /v1/groups`: `search`, `state`, `from`, `limit`
+pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let window = Window::of(&request.query)?;
+    let view = operator.view().await?;
+    let client = operator.client();
+    let groups = client.list_groups_on(&view.active_ids(), &[], &[]).await;
+    let page = window.page(
+        groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
+    );
+    // Lag is computed only for the groups on this page.
+    let lags = lag::of_groups(&client, &view, &page.items).await;
+    Ok(Response::json(
+        &page.missing(groups.failed_brokers()).map(|group| listing_json(group, lags.get(&group.id))),
+    ))
+}
+
+/// `GET /v1/topics/TOPIC/groups`: the groups that read the topic, with their lag in it; `from`, `limit`
+pub async fn of_topic(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
+    const GROUPS_AT_ONCE: usize = 500;
+    let (window, client, mut view) = (Window::of(&request.query)?, operator.client(), operator.view().await?);
+    view.topics = [operator.topic(name).await?].into();
+    let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
+    for some in groups.found.chunks(GROUPS_AT_ONCE) {
+        let mut lags = lag::of_groups(&client, &view, &some.iter().collect::<Vec<_>>()).await;
+        for group in some {
+            let mut lags = lags.remove(&group.id).unwrap_or_default();
+            lags.retain(|partition, _| partition.topic == name);
+            rows.extend((!lags.is_empty()).then(|| listing_json(group, Some(&lags))));
+        }
+    }
+    Ok(Response::json(&window.page(rows).missing(groups.failed_brokers())))
+}
+
+fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) -> Value {
+    json!({
+        "id": group.id,
+        "state": group.state,
+        "type": group.kind,
+        "protocol_type": group.protocol_type,
+        "coordinator": group.coordinator,
+        "lag": lags.map(lag::total),
+        "is_lag_complete": lags.is_some_and(lag::is_complete),
+    })
+}
+
+/// `GET /v1/group?id=…`: members, committed offsets and lag; `from` and `limit` select the offsets
+pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let id = request.query.needed("id")?;
+    let window = Window::of(&request.query)?;
+    let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
+    // The coordinator does not look into the assignments of classic groups.
+    group.members.iter_mut().for_each(|member| member.assignment.retain(|topic, _| caller.sees_topic(topic)));
+    let (total_lag, mut body) = match group.is_share() {
+        true => share::details(operator, &group, window).await?,
+        false => consumer_details(operator, &group, window).await?,
+    };
+    // The history is the sum over all topics.
+    let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.sees_topic(&partition.topic));
+    body["history"] = Value::Null;
+    if caller.is_super_user() || lag::sample(admin, id).await.is_some_and(sees_all) {
+        admin.lag_history.watch(id, total_lag);
+        body["history"] = json!(admin.lag_history.points(id));
+    }
+    body["id"] = json!(id);
+    body["state"] = json!(group.state);
+    body["type"] = json!(group.kind);
+    body["assignor"] = json!(group.assignor);
+    body["epoch"] = json!(group.epochs.map(|(group_epoch, _)| group_epoch));
+    body["coordinator"] = json!(group.coordinator);
+    body["lag"] = json!(total_lag);
+    body["members"] = group.members.iter().map(member_json).collect();
+    Ok(Response::json(&body))
+}
+
+/// The total lag, and the fields of a group that commits offsets.
+async fn consumer_details(
+    operator: Operator<'_>,
+    group: &GroupDescription,
+    window: Window,
+) -> Result<(i64, Value), Response> {
+    let client = operator.client();
+    let committed = client.committed(&group.id).await?;
+    let progress = lag::progress(Some(group), &committed);
+    let logs =
+        client.log_ranges(&broker_http::kafka::leaders(&operator.view().await?, progress.keys())).await;
+    let lags = lag::lags(progress, &logs.found);
+    let offsets = window.page(&lags).missing(logs.failed_brokers()).map(|(partition, lag)| {
+        let (log, owner) = (logs.found.get(partition), group.owner(partition));
+        json!({
+            "topic": partition.topic,
+            "partition": partition.partition,
+            "committed": committed.get(partition).map(|it| it.offset),
+            "metadata": committed.get(partition).map_or("", |it| &it.metadata),
+            "start_offset": log.map(|log| log.start),
+            "end_offset": log.map(|log| log.end),
+            "lag": lag,
+            "client_id": owner.map(|member| &member.client_id),
+            "host": owner.map(|member| &member.client_host),
+        })
+    });
+    Ok((lag::total(&lags), json!({ "offsets": offsets, "is_lag_complete": lag::is_complete(&lags) })))
+}
+
+fn member_json(member: &GroupMember) -> Value {
+    json!({
+        "id": member.id,
+        "instance_id": member.instance_id,
+        "client_id": member.client_id,
+        "host": member.client_host,
+        "has": member.assignment,
+        "will_have": member.pending_assignment(),
+        "standby": member.standby,
+    })
+}
+
+/// `DELETE /v1/group?id=…`
+pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let id = request.query.needed("id")?;
+    operator.client().delete_group(id).await?;
+    Ok(Response::json(&json!({ "id": id })))
+}

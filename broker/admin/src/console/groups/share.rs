@@ -1,0 +1,44 @@
+//! What the API reports differently for a share group.
+
+use std::collections::BTreeSet;
+
+use kafka_client::GroupDescription;
+use serde_json::{Value, json};
+
+use crate::console::list::Window;
+use broker_http::http::Response;
+use broker_http::kafka;
+use broker_http::kafka::Operator;
+
+/// The total lag, and the fields that `GET /v1/group` has for a share group.
+pub async fn details(
+    operator: Operator<'_>,
+    group: &GroupDescription,
+    window: Window,
+) -> Result<(i64, Value), Response> {
+    let client = operator.client();
+    let offsets = client.share_offsets(&group.id).await?;
+    // The state of a queue is shown to whoever may describe it.
+    let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
+    let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
+    let page = window.page(&partitions);
+    let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
+    let page = page.missing(logs.failed_brokers()).map(|partition| {
+        let (log, offset) = (logs.found.get(partition), offsets.get(partition));
+        json!({
+            "topic": partition.topic,
+            "partition": partition.partition,
+            "committed": offset.start_offset,
+            "metadata": "",
+            "start_offset": log.map(|log| log.start),
+            "end_offset": log.map(|log| log.end),
+            "lag": offset.lag,
+            "client_id": null,
+            "host": null,
+            "member_count": group.assignees(partition).count(),
+        })
+    });
+    let (is_paused, topic) =
+        (configs.is_paused(), configs.dead_letter_topic().filter(|name| operator.caller.sees_topic(name)));
+    Ok((offsets.total_lag(), json!({ "offsets": page, "is_paused": is_paused, "dead_letter_topic": topic })))
+}

@@ -1,0 +1,97 @@
+//! Pagination and filtering of lists.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use broker_http::http::{Query, Response};
+
+const DEFAULT_LIMIT: usize = 50;
+const MAX_LIMIT: usize = 500;
+
+/// The requested part of a list: the query parameters `from` and `limit`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    from: usize,
+    limit: usize,
+}
+
+impl Window {
+    /// Parses the query. `limit` is clamped to the allowed range.
+    pub fn of(query: &Query) -> Result<Window, Response> {
+        let limit = query.number("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
+        Ok(Window { from: query.number("from")?.unwrap_or(0), limit })
+    }
+
+    /// Keeps the items within the window and counts all of them.
+    pub fn page<T>(self, all: impl IntoIterator<Item = T>) -> Page<T> {
+        let mut page = Page { total: 0, from: self.from, items: Vec::new(), silent_brokers: Vec::new() };
+        for item in all {
+            if page.total >= self.from && page.items.len() < self.limit {
+                page.items.push(item);
+            }
+            page.total += 1;
+        }
+        page
+    }
+}
+
+/// One page of a list, as it appears in responses.
+#[derive(Debug, Serialize)]
+pub struct Page<T> {
+    /// The length of the whole list.
+    pub total: usize,
+    /// The index of the first item.
+    pub from: usize,
+    /// The items on this page.
+    pub items: Vec<T>,
+    silent_brokers: Vec<i32>,
+}
+
+impl<T> Page<T> {
+    /// Records that data is missing because these brokers did not respond.
+    pub fn missing(self, brokers: impl IntoIterator<Item = i32>) -> Page<T> {
+        Page { silent_brokers: brokers.into_iter().collect(), ..self }
+    }
+
+    /// Converts each item.
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
+        let Page { total, from, items, silent_brokers } = self;
+        Page { total, from, items: items.into_iter().map(convert).collect(), silent_brokers }
+    }
+}
+
+/// Whether `name` contains `search`, ignoring case.
+pub fn matches(name: &str, search: Option<&str>) -> bool {
+    search.is_none_or(|search| name.to_lowercase().contains(&search.to_lowercase()))
+}
+
+/// Whether a group or transactional id matches the query parameters `search` and `state`.
+pub fn matches_id_and_state(query: &Query, id: &str, state: &str) -> bool {
+    matches(id, query.get("search"))
+        && query.get("state").is_none_or(|wanted| state.eq_ignore_ascii_case(wanted))
+}
+
+/// Groups ids by coordinator, so that a page needs one request per broker.
+pub fn by_coordinator<'a>(ids: impl Iterator<Item = (i32, &'a str)>) -> BTreeMap<i32, Vec<&'a str>> {
+    let mut grouped: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+    ids.for_each(|(coordinator, id)| grouped.entry(coordinator).or_default().push(id));
+    grouped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_is_bounded_and_knows_the_total() {
+        let window = |text| Window::of(&Query::parse(text));
+        assert_eq!(window(""), Ok(Window { from: 0, limit: DEFAULT_LIMIT }));
+        assert_eq!(window("from=3&limit=1000000"), Ok(Window { from: 3, limit: MAX_LIMIT }));
+        assert!(window("limit=-1").is_err());
+        for (from, items) in [(3, vec![3, 4]), (30, vec![])] {
+            let page = Window { from, limit: 2 }.page(0..10);
+            assert_eq!((page.items, page.total), (items, 10));
+        }
+    }
+}

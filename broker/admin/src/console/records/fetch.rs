@@ -1,0 +1,264 @@
+//! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
+
+use std::collections::VecDeque;
+
+use kafka_client::{ClientError, OFFSETS_TOPIC};
+use protocol::ErrorCode;
+use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
+use protocol::records::{BatchError, BatchView, Record, RecordIter, decompress, iter_batches};
+
+use super::filter::Filter;
+use super::group_records;
+use super::shown::{Form, Meaning, Shown};
+use broker_http::kafka::Operator;
+use broker_http::kafka::{self, Fetched};
+
+const DECODED_AT_ONCE: usize = 256;
+/// The limit for a decompressed batch. It is lower than brokerctl's, because the console uses the broker's memory.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// How many records are kept of those that are found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// The first ones; reading ends there.
+    First(usize),
+    /// The last ones.
+    Last(usize),
+}
+
+/// A part of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wanted {
+    /// Which partition.
+    pub partition: i32,
+    /// The first offset.
+    pub from: i64,
+    /// The offset behind the last one.
+    pub until: i64,
+}
+
+/// What has come of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Piece {
+    /// Which partition.
+    pub partition: i32,
+    /// Everything before this offset has been looked at.
+    pub next: i64,
+    /// Whether there is nothing more to read now.
+    pub is_end: bool,
+    /// What was looked for.
+    pub found: VecDeque<Shown>,
+    /// Records that were looked at.
+    pub records_seen: u64,
+    /// Their bytes.
+    pub bytes_seen: u64,
+    /// What went wrong.
+    pub error: Option<String>,
+}
+
+/// Reads and searches one topic.
+#[derive(Clone, Copy)]
+pub struct Reader<'a> {
+    pub operator: Operator<'a>,
+    pub topic: &'a str,
+    pub filter: &'a Filter,
+    pub form: Form,
+    pub keep: Keep,
+}
+
+impl Reader<'_> {
+    /// Fetches from `leader` and searches the records. At least one partition advances unless all are at their end.
+    pub async fn fetch(self, leader: i32, ranges: &[Wanted]) -> Result<Vec<Piece>, ClientError> {
+        let (client, mut pieces) = (self.operator.client(), Vec::new());
+        let meanings = async |records: &[Record<'_>]| self.meanings(records).await;
+        let search = Search { filter: self.filter, form: self.form, keep: self.keep, meanings };
+        let mut positions: Vec<_> = ranges.iter().map(|range| (range.partition, range.from)).collect();
+        // Only the first level names aborted transactions, and only the second reads beyond the last stable offset.
+        for level in [READ_COMMITTED, READ_UNCOMMITTED] {
+            if positions.is_empty() {
+                break;
+            }
+            for data in
+                kafka::fetch(&client, leader, self.topic, &std::mem::take(&mut positions), level, 0).await?
+            {
+                let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
+                    continue;
+                };
+                match level == READ_COMMITTED
+                    && (data.last_stable_offset..data.high_watermark).contains(&range.from)
+                {
+                    true => positions.push((range.partition, range.from)),
+                    false => pieces.push(search.piece(data, *range, level == READ_COMMITTED).await),
+                }
+            }
+        }
+        Ok(pieces)
+    }
+
+    async fn meanings(self, records: &[Record<'_>]) -> Vec<[Meaning; 2]> {
+        if self.topic == OFFSETS_TOPIC {
+            return records
+                .iter()
+                .map(|record| {
+                    group_records::decode(record).map(|json| Meaning { json, ..Meaning::default() })
+                })
+                .collect();
+        }
+        let decoded = self.operator.admin.schemas.decode(self.operator.caller, self.topic, records).await;
+        decoded
+            .into_iter()
+            .map(|parts| parts.map(|part| part.map(Meaning::from).unwrap_or_default()))
+            .collect()
+    }
+}
+
+/// Searches fetched batches. `meanings` decodes records.
+struct Search<'a, M> {
+    filter: &'a Filter,
+    form: Form,
+    keep: Keep,
+    meanings: M,
+}
+
+impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
+    async fn piece(&self, mut data: Fetched, wanted: Wanted, is_stable: bool) -> Piece {
+        let mut piece = Piece {
+            partition: wanted.partition,
+            next: wanted.from,
+            is_end: false,
+            found: VecDeque::new(),
+            records_seen: 0,
+            bytes_seen: 0,
+            error: None,
+        };
+        match data.error {
+            ErrorCode::NONE => {}
+            // Retention has removed what was there.
+            ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
+                piece.next = data.log_start_offset;
+                return piece;
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
+            code => piece.error = Some(code.message().to_owned()),
+        }
+        let records = data.batches;
+        for batch in iter_batches(&records).tolerate_cut_tail() {
+            let batch = match batch {
+                Ok(batch) if batch.base_offset() >= wanted.until => {
+                    piece.next = wanted.until;
+                    break;
+                }
+                Ok(batch) => batch,
+                Err(error) => {
+                    piece.error = Some(format!("cannot read the data at offset {}: {error}", piece.next));
+                    break;
+                }
+            };
+            piece.bytes_seen += batch.size() as u64;
+            let outcome = match data.aborted.has(&batch) {
+                true => "aborted",
+                false if is_stable => "committed",
+                false => "pending",
+            };
+            match self.search(&batch, outcome, wanted, &mut piece).await {
+                Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
+                // Enough was found; the rest of the batch is for the next time.
+                Ok(false) => return piece,
+                Err(error) => {
+                    piece.error = Some(format!(
+                        "cannot read the record batch at offset {}: {error}",
+                        batch.base_offset()
+                    ));
+                    piece.next = piece.next.max(batch.next_offset().min(wanted.until));
+                }
+            }
+            if piece.next >= wanted.until {
+                break;
+            }
+        }
+        let is_stuck = piece.next == wanted.from && records.is_empty();
+        piece.is_end |= piece.error.is_none()
+            && (piece.next >= data.high_watermark || is_stuck && data.high_watermark <= wanted.from);
+        piece
+    }
+
+    /// Looks at the records of a batch; whether it got to the end.
+    async fn search(
+        &self,
+        batch: &BatchView<'_>,
+        outcome: &str,
+        wanted: Wanted,
+        piece: &mut Piece,
+    ) -> Result<bool, BatchError> {
+        batch.check_crc()?;
+        // Transaction markers are not user records.
+        if batch.is_control() {
+            return Ok(true);
+        }
+        let payload = decompress(batch, BATCH_BYTES_MAX)?;
+        let is_outside = |record: &Record<'_>| !(wanted.from..wanted.until).contains(&record.offset);
+        let mut records = RecordIter::new(batch, &payload)
+            .filter(|record| !record.as_ref().is_ok_and(is_outside))
+            .peekable();
+        while records.peek().is_some() {
+            let some: Vec<Record<'_>> = records.by_ref().take(DECODED_AT_ONCE).collect::<Result<_, _>>()?;
+            for (record, meanings) in some.iter().zip((self.meanings)(&some).await) {
+                piece.records_seen += 1;
+                if self.filter.takes(record, meanings.each_ref().map(|meaning| meaning.json.as_deref())) {
+                    let mut shown = Shown::new(wanted.partition, batch, record, &meanings, self.form);
+                    shown.json["transaction"] = batch.is_transactional().then_some(outcome).into();
+                    piece.found.push_back(shown);
+                }
+                piece.next = record.offset + 1;
+                match self.keep {
+                    Keep::First(most) if piece.found.len() >= most => return Ok(false),
+                    Keep::Last(most) if piece.found.len() > most => {
+                        piece.found.pop_front();
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use protocol::client::isolation::AbortedTransactions;
+    use protocol::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    fn read(batch: &[u8]) -> Piece {
+        let data = Fetched {
+            partition: 0,
+            error: ErrorCode::NONE,
+            log_start_offset: 0,
+            last_stable_offset: 1,
+            high_watermark: 1,
+            aborted: AbortedTransactions::of(None),
+            batches: batch.to_vec(),
+        };
+        let meanings = async |_: &[Record<'_>]| vec![<[Meaning; 2]>::default()];
+        let search =
+            Search { filter: &Filter::default(), form: Form::Short, keep: Keep::First(10), meanings };
+        search.piece(data, Wanted { partition: 0, from: 0, until: 1 }, true).now_or_never().unwrap()
+    }
+
+    #[test]
+    fn a_batch_with_a_wrong_checksum_is_reported_and_skipped() {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(0, None, Some(b"value"), &[]);
+        let mut batch = builder.build().unwrap().to_vec();
+        let intact = read(&batch);
+        assert_eq!((intact.found.len(), intact.error), (1, None));
+
+        let value = batch.windows(5).position(|bytes| bytes == b"value").unwrap();
+        batch[value] = b'V';
+        let corrupt = read(&batch);
+        assert_eq!((corrupt.found.len(), corrupt.next), (0, 1));
+        assert!(corrupt.error.unwrap().contains("record batch at offset 0"));
+    }
+}

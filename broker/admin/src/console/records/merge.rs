@@ -1,0 +1,327 @@
+//! The records of several partitions in the order of time: ahead from some positions, or back from them.
+//!
+//! The next record is the earliest (latest) of those that come next in their partitions, so each of these has to be known. If that takes too long, what is known
+//! is taken, and the order is only that of each partition. Nothing is left out or comes twice in any case: a partition's position moves by what was taken of it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use broker_runtime::join_all;
+use coord::metadata::TopicImage;
+
+use super::fetch::{Keep, Piece, Reader, Wanted};
+use super::filter::Filter;
+use super::shown::{Form, Shown};
+use broker_http::kafka;
+use broker_http::kafka::Operator;
+use broker_http::kafka::Positions;
+
+/// A search that has found too little by then says how far it got; whoever wants more asks again.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// By then it ends, even in the middle of a window.
+const PATIENCE_MAX: Duration = Duration::from_secs(10);
+/// Each window back has so many times the offsets of the one before, as long as that was quick.
+const GROWTH: i64 = 4;
+const QUICK: Duration = Duration::from_millis(300);
+
+/// Which way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// Towards newer records.
+    Ahead,
+    /// Towards older ones.
+    Back,
+}
+
+/// A partition that is being read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lane {
+    partition: i32,
+    /// Where reading began.
+    origin: i64,
+    /// Ahead: everything before it was looked at. Back: everything from it on.
+    reached: i64,
+    /// What was found and not taken, the next one first.
+    found: VecDeque<Shown>,
+    /// There is nothing more in this direction.
+    is_done: bool,
+    /// When it last got on: who waits longest is asked for first.
+    turn: u32,
+    /// Back: the first offset that is there.
+    start: i64,
+    window: Option<Window>,
+    window_offsets: i64,
+}
+
+/// Offsets that are read ahead while going back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Window {
+    from: i64,
+    next: i64,
+    found: VecDeque<Shown>,
+    begun: Instant,
+}
+
+impl Lane {
+    /// From `offset` on.
+    pub fn ahead(partition: i32, offset: i64) -> Lane {
+        Lane {
+            partition,
+            origin: offset,
+            reached: offset,
+            found: VecDeque::new(),
+            is_done: false,
+            turn: 0,
+            start: 0,
+            window: None,
+            window_offsets: 0,
+        }
+    }
+
+    /// From below `end` down to `start`.
+    pub fn back(partition: i32, start: i64, end: i64) -> Lane {
+        Lane { start, is_done: end <= start, ..Lane::ahead(partition, end) }
+    }
+
+    fn is_hungry(&self) -> bool {
+        self.found.is_empty() && !self.is_done
+    }
+
+    /// What is to be read next.
+    fn wanted(&mut self, direction: Direction) -> Wanted {
+        let partition = self.partition;
+        if direction == Direction::Ahead {
+            return Wanted { partition, from: self.reached, until: i64::MAX };
+        }
+        let from = self.reached.saturating_sub(self.window_offsets).max(self.start);
+        let window = self.window.get_or_insert_with(|| Window {
+            from,
+            next: from,
+            found: VecDeque::new(),
+            begun: Instant::now(),
+        });
+        Wanted { partition, from: window.next, until: self.reached }
+    }
+
+    /// Takes note of what was read.
+    fn take(&mut self, piece: Piece, limit: usize) {
+        let Some(mut window) = self.window.take() else {
+            self.reached = piece.next;
+            self.found = piece.found;
+            self.is_done = piece.is_end;
+            return;
+        };
+        window.next = piece.next;
+        window.found.extend(piece.found);
+        let surplus = window.found.len().saturating_sub(limit);
+        window.found.drain(..surplus);
+        if piece.next < self.reached && !piece.is_end {
+            self.window = Some(window);
+            return;
+        }
+        // What was left out is further back, and comes with the next answer.
+        self.reached = match window.found.front() {
+            Some(first) if surplus > 0 => first.offset,
+            _ => window.from,
+        };
+        self.found = window.found.into_iter().rev().collect();
+        self.is_done = self.reached <= self.start;
+        if window.begun.elapsed() < QUICK {
+            self.window_offsets = self.window_offsets.saturating_mul(GROWTH);
+        }
+    }
+
+    /// Where this direction goes on.
+    fn position(&self, direction: Direction) -> i64 {
+        match (self.found.front(), direction) {
+            (Some(next), Direction::Ahead) => next.offset,
+            (Some(next), Direction::Back) => next.offset + 1,
+            (None, _) => self.reached,
+        }
+    }
+}
+
+/// What is searched.
+pub struct Search<'a> {
+    /// Fetches the records.
+    pub operator: Operator<'a>,
+    /// In which topic.
+    pub topic: &'a TopicImage,
+    /// What for.
+    pub filter: &'a Filter,
+    /// Which way.
+    pub direction: Direction,
+    /// How many records.
+    pub limit: usize,
+}
+
+/// What was found.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// In the order of the direction.
+    pub records: Vec<Shown>,
+    /// From here on there are newer ones.
+    pub after: Positions,
+    /// Below these there are older ones.
+    pub before: Positions,
+    /// Whether there are no more in the direction, for now.
+    pub is_complete: bool,
+    /// Records that were looked at.
+    pub records_seen: u64,
+    /// Their bytes.
+    pub bytes_seen: u64,
+    /// What went wrong, by partition.
+    pub errors: BTreeMap<i32, String>,
+}
+
+impl Search<'_> {
+    /// Searches until there is enough, nothing more, or no more time.
+    pub async fn run(&self, mut lanes: Vec<Lane>) -> Found {
+        let begun = Instant::now();
+        let mut found = Found::default();
+        let window_offsets = (self.limit / lanes.len().max(1)).max(1) as i64;
+        lanes.iter_mut().for_each(|lane| lane.window_offsets = window_offsets);
+        for turn in 1.. {
+            let (is_late, is_over) = (begun.elapsed() >= PATIENCE, begun.elapsed() >= PATIENCE_MAX);
+            // A window that is not read to its end has brought nothing.
+            let goes_on =
+                |lane: &&mut Lane| lane.is_hungry() && (!is_late || lane.window.is_some() && !is_over);
+            let hungry: Vec<&mut Lane> = lanes.iter_mut().filter(goes_on).collect();
+            if hungry.is_empty() {
+                if !self.emit(&mut lanes, &mut found, is_late) {
+                    break;
+                }
+                continue;
+            }
+            self.feed(hungry, turn, &mut found).await;
+            // Others have something to ask, too.
+            tokio::task::yield_now().await;
+        }
+        found.is_complete = lanes.iter().all(|lane| lane.is_done && lane.found.is_empty());
+        let reached = lanes.iter().map(|lane| (lane.partition, lane.position(self.direction))).collect();
+        let origins = lanes.iter().map(|lane| (lane.partition, lane.origin)).collect();
+        (found.before, found.after) = match self.direction {
+            Direction::Ahead => (origins, reached),
+            Direction::Back => (reached, origins),
+        };
+        found
+    }
+
+    /// Takes records as long as it is known which one is next; whether there is more to do.
+    fn emit(&self, lanes: &mut [Lane], found: &mut Found, takes_what_is_known: bool) -> bool {
+        while found.records.len() < self.limit {
+            if !takes_what_is_known && lanes.iter().any(Lane::is_hungry) {
+                return true;
+            }
+            let heads = lanes.iter_mut().filter(|lane| !lane.found.is_empty());
+            let time = |lane: &&mut Lane| lane.found.front().map(|next| next.timestamp);
+            let next = match self.direction {
+                Direction::Ahead => heads.min_by_key(time),
+                Direction::Back => heads.max_by_key(time),
+            };
+            let Some(next) = next else { return false };
+            found.records.extend(next.found.pop_front());
+        }
+        false
+    }
+
+    /// Reads on in these partitions, at all their leaders at once.
+    async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, found: &mut Found) {
+        hungry.sort_by_key(|lane| lane.turn);
+        let mut by_leader: BTreeMap<Option<i32>, Vec<Wanted>> = BTreeMap::new();
+        for lane in &mut hungry {
+            let leader = kafka::leader(self.topic, lane.partition);
+            by_leader.entry(leader).or_default().push(lane.wanted(self.direction));
+        }
+        let keep = match self.direction {
+            Direction::Ahead => Keep::First(self.limit),
+            Direction::Back => Keep::Last(self.limit),
+        };
+        let asked = by_leader.iter().map(|(leader, wanted)| async move {
+            let leader = leader.ok_or("the partition has no leader")?;
+            let reader = Reader {
+                operator: self.operator,
+                topic: &self.topic.name,
+                filter: self.filter,
+                form: Form::Short,
+                keep,
+            };
+            reader.fetch(leader, wanted).await.map_err(|error| error.to_string())
+        });
+        let answers = join_all(asked).await;
+        for (wanted, answer) in by_leader.values().zip(answers) {
+            let (mut pieces, error) = match answer {
+                Ok(pieces) => (pieces, "the leader did not respond".to_owned()),
+                Err(error) => (Vec::new(), error),
+            };
+            for wanted in wanted {
+                let lane = hungry.iter_mut().find(|lane| lane.partition == wanted.partition);
+                let lane = lane.expect("it was asked for");
+                let Some(at) = pieces.iter().position(|piece| piece.partition == wanted.partition) else {
+                    lane.is_done = true;
+                    found.errors.insert(wanted.partition, error.clone());
+                    continue;
+                };
+                let piece = pieces.swap_remove(at);
+                found.records_seen += piece.records_seen;
+                found.bytes_seen += piece.bytes_seen;
+                if let Some(error) = &piece.error {
+                    found.errors.insert(wanted.partition, error.clone());
+                }
+                if piece.next > wanted.from {
+                    lane.turn = turn;
+                } else if piece.error.is_some() {
+                    lane.is_done = true;
+                    continue;
+                }
+                lane.take(piece, self.limit);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(offset: i64) -> Shown {
+        Shown { offset, timestamp: offset, json: serde_json::Value::Null, raw: None }
+    }
+
+    fn piece(next: i64, is_end: bool, offsets: impl IntoIterator<Item = i64>) -> Piece {
+        let found = offsets.into_iter().map(shown).collect();
+        Piece { partition: 0, next, is_end, found, records_seen: 0, bytes_seen: 0, error: None }
+    }
+
+    #[test]
+    fn going_ahead_nothing_is_passed_over_that_was_not_taken() {
+        let mut lane = Lane::ahead(0, 5);
+        assert_eq!(lane.wanted(Direction::Ahead), Wanted { partition: 0, from: 5, until: i64::MAX });
+        lane.take(piece(20, false, [7, 9]), 10);
+        assert_eq!(lane.position(Direction::Ahead), 7);
+        lane.found.clear();
+        assert_eq!((lane.position(Direction::Ahead), lane.is_hungry()), (20, true));
+        lane.take(piece(20, true, []), 10);
+        assert!(lane.is_done);
+    }
+
+    #[test]
+    fn going_back_windows_grow_and_their_latest_records_come_first() {
+        let mut lane = Lane::back(0, 10, 100);
+        lane.window_offsets = 5;
+        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 95, until: 100 });
+        lane.take(piece(97, false, [95, 96]), 3);
+        assert!(lane.is_hungry(), "the window goes on");
+        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 97, until: 100 });
+        lane.take(piece(100, true, [97, 99]), 3);
+        let offsets: Vec<i64> = lane.found.iter().map(|next| next.offset).collect();
+        assert_eq!((offsets, lane.position(Direction::Back)), (vec![99, 97, 96], 100));
+        lane.found.clear();
+        assert_eq!(lane.position(Direction::Back), 96, "95 is still to come");
+        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 76, until: 96 });
+        lane.take(piece(96, false, []), 3);
+        assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 10, until: 76 });
+        lane.take(piece(76, false, [10]), 3);
+        assert_eq!((lane.position(Direction::Back), lane.is_done), (11, true));
+    }
+}

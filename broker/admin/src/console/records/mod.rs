@@ -1,0 +1,143 @@
+//! Records: reading, searching, sending.
+//!
+//! - [`filter`]: what is looked for; [`shown`]: how a record is shown; [`group_records`]: those of `__consumer_offsets`;
+//! - [`fetch`](mod@fetch): pieces of partitions, from their leaders, decompressed and searched;
+//! - [`merge`]: the records of several partitions in the order of time;
+//! - [`produce`](mod@produce): produces one record.
+
+mod fetch;
+mod filter;
+mod group_records;
+mod merge;
+mod produce;
+mod shown;
+
+use coord::metadata::TopicImage;
+use coord::security::{Operation, ResourceType};
+use hyper::header;
+use kafka_client::OffsetSpec;
+use serde_json::json;
+
+use broker_http::http::{Query, Request, Response};
+use broker_http::kafka::Operator;
+use broker_http::kafka::{self, Client, Positions};
+use fetch::{Keep, Reader, Wanted};
+use filter::Filter;
+use merge::{Direction, Lane, Search};
+pub use produce::produce;
+use shown::{Form, Shown};
+
+const LIMIT: usize = 50;
+const LIMIT_MAX: usize = 500;
+
+/// `GET /v1/topics/TOPIC/records`
+///
+/// Where from: `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` and `before=` with what an answer has said. What: `partition`, `key`, `text`, `field`,
+/// `limit`.
+pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
+    let query = &request.query;
+    operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
+    let topic = operator.topic(name).await?;
+    let partitions = kafka::partitions_to_read(query, &topic)?;
+    let limit = query.number("limit")?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let client = operator.client();
+    let (direction, lanes) = lanes(&client, query, &topic, &partitions).await?;
+    let filter = Filter::new(query.get("key"), query.get("text"), query.get("field"));
+    let found = Search { operator, topic: &topic, filter: &filter, direction, limit }.run(lanes).await;
+    let mut errors = found.errors;
+    for partition in partitions {
+        if found.after.get(partition).is_none() {
+            errors
+                .entry(partition)
+                .or_insert_with(|| "the partition has no leader, or its leader did not respond".to_owned());
+        }
+    }
+    let errors = errors.iter().map(|(partition, error)| json!({ "partition": partition, "error": error }));
+    Ok(Response::json(&json!({
+        "records": found.records.iter().map(|record| &record.json).collect::<Vec<_>>(),
+        "after": found.after.to_string(),
+        "before": found.before.to_string(),
+        "is_complete": found.is_complete,
+        "searched": { "records": found.records_seen, "bytes": found.bytes_seen },
+        "errors": errors.collect::<Vec<_>>(),
+    })))
+}
+
+/// Where reading begins in each partition.
+async fn lanes(
+    client: &Client<'_>,
+    query: &Query,
+    topic: &TopicImage,
+    partitions: &[i32],
+) -> Result<(Direction, Vec<Lane>), Response> {
+    let leaders = kafka::leaders_in(topic, partitions.iter().copied());
+    let offsets = async |spec| {
+        let found = client.list_offsets(&leaders, spec).await.found;
+        found.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect::<Positions>()
+    };
+    let given = |name: &str| query.get(name).map(Positions::parse).transpose();
+    let ahead = |positions: Positions| {
+        let lanes = positions.iter().filter(|(partition, _)| partitions.contains(partition));
+        Ok((Direction::Ahead, lanes.map(|(partition, offset)| Lane::ahead(partition, offset)).collect()))
+    };
+    if let Some(positions) = given("after")? {
+        return ahead(positions);
+    }
+    if let Some(offset) = query.number::<i64>("offset")? {
+        return ahead(partitions.iter().map(|partition| (*partition, offset.max(0))).collect());
+    }
+    if let Some(time) = query.number::<i64>("time")? {
+        let (found, ends) =
+            futures::join!(offsets(OffsetSpec::Timestamp(time.max(0))), offsets(OffsetSpec::Latest));
+        // If all records of a partition are older, start at its end. Later entries replace earlier ones.
+        return ahead(ends.iter().chain(found.iter().filter(|(_, offset)| *offset >= 0)).collect());
+    }
+    let starts = offsets(OffsetSpec::Earliest).await;
+    if query.flag("oldest") {
+        return ahead(starts);
+    }
+    let ends = match given("before")? {
+        Some(positions) => positions,
+        None => offsets(OffsetSpec::Latest).await,
+    };
+    let lane = |(partition, end)| Some(Lane::back(partition, starts.get(partition)?, end));
+    Ok((Direction::Back, ends.iter().filter_map(lane).collect()))
+}
+
+/// `GET /v1/topics/TOPIC/records/PARTITION/OFFSET`: all of it as JSON, or with `part=key` or `part=value` just that, as a file
+pub async fn whole(
+    operator: Operator<'_>,
+    request: &Request,
+    name: &str,
+    partition: &str,
+    offset: &str,
+) -> Result<Response, Response> {
+    operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
+    let topic = operator.topic(name).await?;
+    let missing =
+        || Response::error(404, format!("no record exists at offset {offset} of {name}-{partition}"));
+    let partition: i32 = partition.parse().map_err(|_| missing())?;
+    let offset: i64 = offset.parse().map_err(|_| missing())?;
+    if !kafka::partition_indexes(&topic).contains(&partition) {
+        return Err(missing());
+    }
+    let form = match request.query.get("part") {
+        None => Form::Whole,
+        Some("key") => Form::Key,
+        Some("value") => Form::Value,
+        Some(other) => return Err(Response::error(400, format!("part must be key or value, got {other:?}"))),
+    };
+    let leader = kafka::require_leader(&topic, partition)?;
+    let range = Wanted { partition, from: offset, until: offset.saturating_add(1) };
+    let pieces = Reader { operator, topic: name, filter: &Filter::default(), form, keep: Keep::First(1) }
+        .fetch(leader, &[range])
+        .await?;
+    let piece = pieces.into_iter().next().ok_or_else(missing)?;
+    let Shown { json, raw, .. } = piece.found.into_iter().next().ok_or_else(missing)?;
+    if form == Form::Whole {
+        return Ok(Response::json(&json));
+    }
+    let content = raw.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
+    let file = format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", topic.name);
+    Ok(Response::new(200, "application/octet-stream", content).with(header::CONTENT_DISPOSITION, &file))
+}

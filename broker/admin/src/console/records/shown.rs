@@ -1,0 +1,147 @@
+//! How a record is shown: text where it is text, base64 where it is not, and no more than a person looks at.
+
+use protocol::records::{BatchView, Record, SchemaId};
+use protocol::sasl::scram::to_base64;
+use serde_json::{Value, json};
+
+use super::filter::integer;
+use broker_http::schema_store::Decoded;
+
+/// So much of a key, a value and a header's value is shown in a list. The whole record is there for one more click.
+const PART_BYTES_MAX: usize = 2 << 10;
+/// So many headers.
+const HEADERS_MAX: usize = 20;
+
+/// How much of a record is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// The beginning of its parts.
+    Short,
+    /// All of it.
+    Whole,
+    /// The bytes of its key.
+    Key,
+    /// The bytes of its value.
+    Value,
+}
+
+/// A record that was found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shown {
+    /// Where it stands.
+    pub offset: i64,
+    /// Milliseconds since 1970.
+    pub timestamp: i64,
+    /// As it is shown.
+    pub json: Value,
+    /// The bytes that were asked for.
+    pub raw: Option<Vec<u8>>,
+}
+
+/// What a key or value means.
+#[derive(Default)]
+pub struct Meaning {
+    pub schema_id: Value,
+    /// As text, which keeps 64-bit numbers exact in browsers.
+    pub json: Option<String>,
+    pub error: Option<String>,
+}
+
+impl From<Decoded> for Meaning {
+    fn from(Decoded { id, json }: Decoded) -> Meaning {
+        let schema_id = if let SchemaId::Number(id) = id { id.into() } else { id.to_string().into() };
+        Meaning { schema_id, error: json.as_ref().err().map(ToString::to_string), json: json.ok() }
+    }
+}
+
+impl Meaning {
+    fn show(&self, bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+        let mut shown = part(bytes, bytes_max);
+        let fields = [
+            ("schema_id", self.schema_id.clone()),
+            ("decoded", part(self.json.as_deref().map(str::as_bytes), bytes_max)),
+            ("decode_error", self.error.clone().into()),
+            ("integer", bytes.filter(|_| self.json.is_none()).and_then(integer).into()),
+        ];
+        fields
+            .into_iter()
+            .filter(|(_, value)| !value.is_null())
+            .for_each(|(name, value)| shown[name] = value);
+        shown
+    }
+}
+
+impl Shown {
+    /// Makes it of a record of `partition`, from `batch`.
+    pub fn new(
+        partition: i32,
+        batch: &BatchView<'_>,
+        record: &Record<'_>,
+        [key, value]: &[Meaning; 2],
+        form: Form,
+    ) -> Shown {
+        let raw = match form {
+            Form::Key => record.key,
+            Form::Value => record.value,
+            Form::Short | Form::Whole => None,
+        };
+        let (part_bytes_max, headers_max) = match form {
+            Form::Whole => (usize::MAX, usize::MAX),
+            _ => (PART_BYTES_MAX, HEADERS_MAX),
+        };
+        let mut all = record.headers.clone();
+        let headers = all.by_ref().take(headers_max).map(|header| {
+            json!({ "name": String::from_utf8_lossy(header.key), "value": part(header.value, part_bytes_max) })
+        });
+        let headers: Vec<Value> = headers.collect();
+        let json = json!({
+            "partition": partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp,
+            "key": key.show(record.key, part_bytes_max),
+            "value": value.show(record.value, part_bytes_max),
+            "headers": headers,
+            "more_headers": all.count(),
+            "is_transactional": batch.is_transactional(),
+            "producer_id": batch.has_producer_id().then(|| batch.producer_id()),
+        });
+        Shown { offset: record.offset, timestamp: record.timestamp, json, raw: raw.map(<[u8]>::to_vec) }
+    }
+}
+
+/// Null, `{"text": …, "bytes": …}` or `{"base64": …, "bytes": …}`; `bytes` is how long it is, and `"is_cut": true` says that only the beginning is here.
+fn part(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    let beginning = &bytes[..bytes.len().min(bytes_max)];
+    let is_cut = beginning.len() < bytes.len();
+    let text = match std::str::from_utf8(beginning) {
+        Ok(text) => Some(text),
+        // A character may have been cut in two.
+        Err(error) if is_cut && error.error_len().is_none() => {
+            std::str::from_utf8(&beginning[..error.valid_up_to()]).ok()
+        }
+        Err(_) => None,
+    };
+    let mut part = match text {
+        Some(text) => json!({ "text": text, "bytes": bytes.len() }),
+        None => json!({ "base64": to_base64(beginning), "bytes": bytes.len() }),
+    };
+    if is_cut {
+        part["is_cut"] = Value::Bool(true);
+    }
+    part
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_are_text_if_they_can_be_and_are_cut_between_characters() {
+        assert_eq!(part(None, 9), Value::Null);
+        assert_eq!(part(Some(b""), 9), json!({ "text": "", "bytes": 0 }));
+        assert_eq!(part(Some("aü".as_bytes()), 2), json!({ "text": "a", "bytes": 3, "is_cut": true }));
+        assert_eq!(part(Some(&[0xff, 0xfe]), 9), json!({ "base64": "//4=", "bytes": 2 }));
+        assert_eq!(part(Some(&[b'a', 0xff, 0]), 1), json!({ "text": "a", "bytes": 3, "is_cut": true }));
+    }
+}

@@ -1,0 +1,71 @@
+//! Logging in and out.
+
+use broker_config::console::Console;
+use coord::security::Operation;
+use serde_json::json;
+
+use broker_http::access::Logins;
+use broker_http::http::{Request, Response};
+use broker_http::kafka::Operator;
+use broker_http::state::Admin;
+
+/// `GET /v1/login`, which needs no credentials: what the login dialog offers
+pub async fn methods(admin: &Admin, request: &Request) -> Response {
+    let policy = admin.logins.policy().await;
+    let is_private = Logins::is_private(&policy, request);
+    Response::json(&json!({
+        "password": policy.accepts_passwords && is_private,
+        "token": admin.broker.admin_token.is_some() || policy.accepts_tokens && is_private,
+        "needs_tls": policy.requires_login && !is_private,
+    }))
+}
+
+/// `GET /v1/session`
+pub fn describe(Operator { admin, caller }: Operator<'_>) -> Response {
+    Response::json(&json!({
+        "principal": caller.policy.as_ref().map(|_| caller.session.principal.as_str()),
+        "is_super_user": caller.is_super_user(),
+        "may_describe_cluster": caller.may_on_cluster(Operation::Describe),
+        "may_describe_configs": caller.may_on_cluster(Operation::DescribeConfigs),
+        "may_create_topics": caller.may_on_cluster(Operation::Create) || caller.policy.as_ref().is_some_and(|policy| {
+            policy.authority(&caller.session).allows_any(Operation::Create, coord::security::ResourceType::Topic)
+        }),
+        "is_read_only": admin.broker.config.console == Console::ReadOnly,
+    }))
+}
+
+/// `POST /v1/session`: exchanges a password for a token
+pub fn open(Operator { admin, caller }: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let token = admin
+        .logins
+        .open_session(caller, request)
+        .ok_or_else(|| Response::error(400, "a session needs a user name and password"))?;
+    caller.log_session();
+    Ok(Response::json(&json!({ "token": token })))
+}
+
+/// `DELETE /v1/session`
+pub fn close(operator: Operator<'_>, request: &Request) -> Response {
+    operator.admin.logins.close_session(request.token().unwrap_or_default());
+    Response::json(&json!({}))
+}
+
+/// `GET /v1/permissions`: what the caller may do with `topic`, `subject` or `group`
+pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    use coord::security::ResourceType::{Group, Topic};
+    let (kind, name) = match (request.query.given("group"), request.query.given("subject")) {
+        (Some(group), _) => (Group, group),
+        (_, Some(subject)) => (Topic, schemas::registry::subject::topic_of(subject)),
+        _ => (Topic, request.query.needed("topic")?),
+    };
+    let is_internal =
+        kind == Topic && request.query.given("subject").is_none() && coord::names::is_internal(name);
+    let is_offered =
+        |operation: &&Operation| !is_internal || ![Operation::Write, Operation::Delete].contains(operation);
+    let allowed = kind
+        .operations()
+        .iter()
+        .filter(is_offered)
+        .filter(|operation| operator.caller.may(**operation, kind, name));
+    Ok(Response::json(&allowed.map(Operation::to_string).collect::<serde_json::Value>()))
+}

@@ -1,0 +1,32 @@
+//! The list of the schemas page. Everything else about schemas is the registry's own API, under `/v1/registry/`.
+
+use schemas::registry::Compatibility;
+use serde_json::json;
+
+use super::list::{Window, matches};
+use broker_http::http::{Request, Response};
+use broker_http::kafka::Operator;
+use broker_http::schema_store::Freshness;
+
+/// `GET /v1/subjects`: `search`, `from`, `limit`
+pub async fn list(Operator { admin, caller }: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let (window, search) = (Window::of(&request.query)?, request.query.get("search"));
+    admin.schemas.sync(Freshness::Current).await?;
+    Ok(admin.schemas.read(|state| {
+        let live: Vec<_> = state.with_prefix("").filter(|version| !version.is_deleted).collect();
+        let latest = live.chunk_by(|a, b| a.subject == b.subject).filter_map(<[_]>::last);
+        let page = window
+            .page(latest.filter(|version| {
+                matches(&version.subject, search) && caller.sees_subject(&version.subject)
+            }));
+        Response::json(&page.map(|version| {
+            json!({
+                "subject": *version.subject,
+                "version": version.number,
+                "id": version.id,
+                "type": version.schema.format.name(),
+                "compatibility": state.config(&version.subject)[Compatibility::KEY],
+            })
+        }))
+    }))
+}

@@ -1,0 +1,170 @@
+//! The tree of ZooKeeper's clients.
+
+use std::net::SocketAddr;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_server::zookeeper::inner::{Requests, ask};
+use broker_server::zookeeper::requires_login;
+use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reader, Reply, ReplyHeader, Request as ZnodeRequest};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::list::{Window, matches};
+use broker_http::http::{Request, Response};
+use broker_http::kafka::Operator;
+
+/// Data beyond this are cut: nobody reads them here.
+const DATA_SHOWN_BYTES: usize = 64 << 10;
+
+/// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's login.
+async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
+    let admin = operator.admin;
+    if admin.broker.admin_token.is_none()
+        && operator.caller.policy.is_none()
+        && admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(requires_login(shard))).await
+    {
+        return Err(Response::error(
+            403,
+            "the ZooKeeper port requires authentication, so the console requires a token for znodes; set admin_token_file",
+        ));
+    }
+    Ok(())
+}
+
+/// Makes the requests; an answer or an error for each.
+async fn each(
+    operator: Operator<'_>,
+    requests: &[ZnodeRequest<'_>],
+    creates: bool,
+) -> Result<Option<Vec<Result<Vec<u8>, ErrorCode>>>, Response> {
+    check_login(operator).await?;
+    let mut written = Requests::default();
+    requests.iter().for_each(|request| written.add(request));
+    let peer = SocketAddr::new(operator.caller.session.client_address, 0);
+    let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+        let shard = shard.clone();
+        async move {
+            // Before that there is nothing to answer with.
+            let is_there =
+                shard.net.get().is_some() && (creates || shard.znodes.coordinators.topic().is_some());
+            if is_there { Some(ask(&shard, peer, written, creates).await) } else { None }
+        }
+    });
+    let Some(answers) = asked.await else { return Ok(None) };
+    let answers = answers.ok_or_else(|| Response::error(503, "no broker is available to serve znodes"))?;
+    let read = |frame: Vec<u8>| {
+        let mut reader = Reader::new(&frame);
+        match ReplyHeader::read(&mut reader) {
+            Ok(header) if header.error == ErrorCode::OK => {
+                Ok(frame[frame.len() - reader.remaining()..].to_vec())
+            }
+            Ok(header) => Err(header.error),
+            Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
+        }
+    };
+    Ok(Some(answers.into_iter().map(read).collect()))
+}
+
+fn refusal(path: &str, code: ErrorCode) -> Response {
+    match code {
+        ErrorCode::NO_NODE => Response::error(404, format!("znode {path} does not exist")),
+        ErrorCode::BAD_ARGUMENTS => Response::error(400, format!("invalid znode path or operation: {path}")),
+        code => Response::error(409, format!("{path}: {}", code.name())),
+    }
+}
+
+/// `GET /v1/znodes`: `path`, and of its children `search`, `from`, `limit`
+pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let path = request.query.get("path").unwrap_or("/");
+    let window = Window::of(&request.query)?;
+    let requests = [
+        ZnodeRequest::GetData { path, watch: false },
+        ZnodeRequest::GetChildren { path, watch: false, with_stat: false },
+    ];
+    let Some(answers) = each(operator, &requests, false).await? else {
+        return Ok(Response::json(
+            &json!({ "path": path, "is_used": false, "children": [], "total": 0, "from": 0 }),
+        ));
+    };
+    let [data, children] = &answers[..] else { return Err(refusal(path, ErrorCode::MARSHALLING_ERROR)) };
+    let data = data.as_ref().map_err(|code| refusal(path, *code))?;
+    let children = children.as_ref().map_err(|code| refusal(path, *code))?;
+    let Ok(Reply::Data(data, stat)) = Reply::read(OpCode::GET_DATA, &mut Reader::new(data)) else {
+        return Err(refusal(path, ErrorCode::MARSHALLING_ERROR));
+    };
+    let Ok(Reply::Names(names)) = Reply::read(OpCode::GET_CHILDREN, &mut Reader::new(children)) else {
+        return Err(refusal(path, ErrorCode::MARSHALLING_ERROR));
+    };
+    let page = window.page(names.iter().filter(|name| matches(name, request.query.get("search"))));
+    let data = data.map(|data| text(&data));
+    Ok(Response::json(&json!({
+        "path": path,
+        "is_used": true,
+        "data": data,
+        "bytes": stat.data_length,
+        "version": stat.version,
+        "created_ms": stat.ctime,
+        "modified_ms": stat.mtime,
+        "session": if stat.ephemeral_owner == 0 { None } else { Some(format!("0x{:x}", stat.ephemeral_owner)) },
+        "children": page.items,
+        "total": page.total,
+        "from": page.from,
+    })))
+}
+
+/// Text, or hexadecimal digits of what is none; both may be cut.
+fn text(data: &[u8]) -> Value {
+    let is_cut = data.len() > DATA_SHOWN_BYTES;
+    let shown = &data[..data.len().min(DATA_SHOWN_BYTES)];
+    match std::str::from_utf8(shown) {
+        Ok(text) => json!({ "text": text, "is_cut": is_cut }),
+        // The cut may have gone through a character.
+        Err(error) if is_cut && error.valid_up_to() + 4 > shown.len() => {
+            json!({ "text": String::from_utf8_lossy(&shown[..error.valid_up_to()]), "is_cut": true })
+        }
+        Err(_) => {
+            let digits: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
+            json!({ "hex": digits, "is_cut": is_cut })
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    path: String,
+    data: String,
+}
+
+/// `POST /v1/znodes`: `{"path": …, "data": …}`; creates the node, or changes its data
+pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
+    let Written { path, data } = request.json().await?;
+    request.note_object(&path);
+    let (path, data) = (path.as_str(), Some(data.as_bytes()));
+    let change = Op::SetData { path, data, version: -1 };
+    let create =
+        Op::Create { kind: OpCode::CREATE, path, data, acl: vec![Acl::OPEN], flags: 0, ttl_ms: None };
+    for op in [change, create] {
+        let answers = each(operator, &[ZnodeRequest::Op(op)], true).await?.unwrap_or_default();
+        match answers.first() {
+            Some(Ok(_)) => return Ok(Response::json(&json!({ "path": path }))),
+            // Then it is created; if that fails, the node above is missing.
+            Some(Err(ErrorCode::NO_NODE)) => {}
+            Some(Err(code)) => return Err(refusal(path, *code)),
+            None => return Err(Response::error(503, "no broker is available to serve znodes")),
+        }
+    }
+    Err(Response::error(404, format!("the parent of znode {path} does not exist")))
+}
+
+/// `DELETE /v1/znodes`: `path`; a node without children
+pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
+    let path = request.query.needed("path")?;
+    let removal = ZnodeRequest::Op(Op::Delete { path, version: -1 });
+    let answers = each(operator, &[removal], false).await?.unwrap_or_default();
+    match answers.first() {
+        Some(Ok(_)) => Ok(Response::json(&json!({ "path": path }))),
+        Some(Err(code)) => Err(refusal(path, *code)),
+        None => Err(refusal(path, ErrorCode::NO_NODE)),
+    }
+}

@@ -1,0 +1,143 @@
+//! What the broker has done in the last minutes: a point every few seconds, for the console.
+//!
+//! The shards' counters are read whether or not somebody looks, so that whoever comes because something is slow sees when it began. It takes some microseconds.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use broker_engine::metrics::history::{Latency, Point};
+use broker_runtime::clock::wall_clock_ms;
+use broker_runtime::metrics::Histogram;
+use broker_server::shard::Shard;
+use protocol::ApiKey;
+
+use broker_http::state::Admin;
+
+/// Between two points. They lie on whole multiples of it, so that those of several brokers fit together.
+pub const INTERVAL_MS: i64 = 5000;
+/// A shard that needs longer has no time for this.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The counters at one moment.
+#[derive(Debug, Clone, Default)]
+struct Counts {
+    bytes_in: u64,
+    bytes_out: u64,
+    records_in: u64,
+    refused: u64,
+    produce: Histogram,
+    commit: Histogram,
+    replication: Histogram,
+    fetch: Histogram,
+}
+
+impl Counts {
+    fn of(shard: &Shard) -> Counts {
+        let metrics = &shard.metrics;
+        Counts {
+            bytes_in: metrics.bytes_in.get(),
+            bytes_out: metrics.bytes_out.get(),
+            records_in: metrics.messages_in.get(),
+            refused: metrics.failed_produce_requests.get() + metrics.failed_fetch_requests.get(),
+            produce: metrics.requests.latency(ApiKey::Produce as i16),
+            commit: metrics.commits.latency(),
+            replication: shard.replication.replicas.counters.replicated.borrow().clone(),
+            fetch: metrics.requests.latency(ApiKey::Fetch as i16),
+        }
+    }
+
+    fn merge(&mut self, other: &Counts) {
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.records_in += other.records_in;
+        self.refused += other.refused;
+        self.produce.merge(&other.produce);
+        self.commit.merge(&other.commit);
+        self.replication.merge(&other.replication);
+        self.fetch.merge(&other.fetch);
+    }
+
+    fn point(&self, before: &Counts, at: i64, seconds: f64) -> Point {
+        let rate = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
+        let latency = |now: &Histogram, then: &Histogram| Latency::of(&now.since(then), seconds);
+        Point {
+            at,
+            bytes_in: rate(self.bytes_in, before.bytes_in),
+            bytes_out: rate(self.bytes_out, before.bytes_out),
+            records_in: rate(self.records_in, before.records_in),
+            refused: rate(self.refused, before.refused),
+            produce: latency(&self.produce, &before.produce),
+            commit: latency(&self.commit, &before.commit),
+            replication: latency(&self.replication, &before.replication),
+            fetch: latency(&self.fetch, &before.fetch),
+        }
+    }
+}
+
+/// The points of several brokers as those of one.
+pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
+    let mut joined: BTreeMap<i64, Point> = BTreeMap::new();
+    for point in brokers.into_iter().flatten() {
+        let sum = joined.entry(point.at).or_insert(Point { at: point.at, ..Point::default() });
+        sum.bytes_in += point.bytes_in;
+        sum.bytes_out += point.bytes_out;
+        sum.records_in += point.records_in;
+        sum.refused += point.refused;
+        sum.produce = sum.produce.join(point.produce);
+        sum.commit = sum.commit.join(point.commit);
+        sum.replication = sum.replication.join(point.replication);
+        sum.fetch = sum.fetch.join(point.fetch);
+    }
+    joined.into_values().collect()
+}
+
+/// Adds a point after each interval, for ever.
+pub async fn keep(admin: &Admin) {
+    let mut last: Option<(Instant, Counts)> = None;
+    loop {
+        let pause = INTERVAL_MS - wall_clock_ms().0.rem_euclid(INTERVAL_MS);
+        tokio::time::sleep(Duration::from_millis(pause as u64)).await;
+        let of_shards = admin.shards.call_all(|shard| std::future::ready(Counts::of(shard)));
+        let Ok(of_shards) = tokio::time::timeout(PATIENCE, of_shards).await else { continue };
+        let mut now = Counts::default();
+        of_shards.iter().for_each(|counts| now.merge(counts));
+        // The timer may have been a little early or late.
+        let at = (wall_clock_ms().0 + INTERVAL_MS / 2).div_euclid(INTERVAL_MS) * INTERVAL_MS;
+        if let Some((then, before)) = &last {
+            admin.broker.history.add(now.point(before, at, then.elapsed().as_secs_f64().max(1e-3)));
+        }
+        last = Some((Instant::now(), now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_is_what_has_come_since_the_last_one() {
+        let mut before = Counts { bytes_in: 100, ..Counts::default() };
+        before.produce.record(1_000_000);
+        let mut now = Counts { bytes_in: 1100, ..before.clone() };
+        (0..10).for_each(|_| now.produce.record(2000));
+        let point = now.point(&before, 5000, 5.0);
+        assert_eq!((point.at, point.bytes_in, point.produce.rate), (5000, 200.0, 2.0));
+        assert!((1.9..2.2).contains(&point.produce.p99_ms), "{point:?}");
+        assert_eq!(now.point(&now, 0, 5.0).produce, Latency::default());
+    }
+
+    #[test]
+    fn brokers_together_have_the_sum_of_their_traffic_and_the_worst_latency() {
+        let point = |at, bytes_in, p99_ms| Point {
+            at,
+            bytes_in,
+            produce: Latency { rate: 1.0, p99_ms, ..Latency::default() },
+            ..Point::default()
+        };
+        let all = together([vec![point(5, 1.0, 3.0), point(10, 1.0, 3.0)], vec![point(10, 2.0, 9.0)]]);
+        let shown: Vec<_> =
+            all.iter().map(|point| (point.at, point.bytes_in, point.produce.p99_ms)).collect();
+        assert_eq!(shown, [(5, 1.0, 3.0), (10, 3.0, 9.0)]);
+        assert_eq!(all[1].produce.rate, 2.0);
+    }
+}

@@ -1,0 +1,25 @@
+//! The admin port: metrics, health checks and the console. A module uses only those listed before it:
+//!
+//! - `history`, `client_metrics`: samples of throughput and latency; the metrics that clients push;
+//! - `console`: the console's JSON API;
+//! - `pages`: the routes of the port.
+
+mod client_metrics;
+mod console;
+mod history;
+pub mod pages;
+
+use broker_http::http::{Reply, spawn};
+use broker_http::server::Setup;
+use broker_server::client_metrics::{Jobs, Store};
+use futures::FutureExt;
+
+/// The port's background tasks and handler, for [`broker_http::server::start`].
+pub fn setup(client_metrics_jobs: Jobs) -> Setup {
+    Box::new(|admin| {
+        spawn(console::groups::lag::run_sampler(admin));
+        spawn(history::keep(admin));
+        spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
+        Box::new(move |request| pages::answer(admin, request).map(Reply::from).boxed_local())
+    })
+}

@@ -1,0 +1,206 @@
+//! What is served where.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use broker_config::ClientListener;
+use broker_config::console::Console;
+use broker_engine::controller::{CONTROLLER_SHARD, contact};
+use broker_runtime::memory;
+use broker_runtime::metrics::Samples;
+use broker_server::shard::figures::ShardFigures;
+use coord::health::{Exclusion, Problem};
+use hyper::Method;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::console;
+use broker_http::access::Port;
+use broker_http::files;
+use broker_http::guard::{check_host, is_known, missing_token};
+use broker_http::http::{Request, Response};
+use broker_http::state::Admin;
+
+/// A shard that does not answer for so long is not well.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The kind of this build. A development build is slower, and aborts on more assertions.
+pub const BUILD: &str = if cfg!(debug_assertions) { "development" } else { "release" };
+
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
+
+/// Answers one request.
+pub async fn answer(admin: &Admin, mut request: Request) -> Response {
+    // Health checks need neither TLS nor a token.
+    let is_open = request.path[0] == "health";
+    if admin.broker.config.admin_tls_required && !request.channel.is_encrypted && !is_open {
+        return Response::text(403, "this port requires TLS; use https://\n");
+    }
+    if let Some(file) = files::answer(admin, &request) {
+        return file;
+    }
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+
+    if let ["v1", rest] | ["v1", rest, ..] = path[..]
+        && !["node", "shards"].contains(&rest)
+        && admin.broker.config.console != Console::Off
+    {
+        return console::answer(admin, &mut request).await;
+    }
+    if !is_open && !is_known(admin, &request) {
+        return missing_token();
+    }
+    if let Err(refusal) = check_host(admin, &request) {
+        return refusal;
+    }
+    if request.method != Method::GET {
+        return Response::text(405, "method not allowed; use GET or HEAD\n");
+    }
+    let answered = match path[..] {
+        [""] => return Response::text(200, INDEX),
+        ["metrics"] => timeout(PATIENCE, metrics(admin)).await,
+        ["metrics", "clients"] => return client_metrics(admin).await,
+        ["health", "live"] => timeout(PATIENCE, live(admin)).await,
+        ["health", "ready"] if admin.is_ready() => timeout(PATIENCE, ready(admin)).await,
+        ["health", "ready"] => return not_ready(admin).await,
+        ["v1", "node"] => return Response::json(&node(admin)),
+        ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await,
+        _ => return Response::text(404, "not found; GET / lists the available routes\n"),
+    };
+    answered.unwrap_or_else(|_| Response::text(503, "a shard is not responding\n"))
+}
+
+async fn live(admin: &Admin) -> Response {
+    admin.shards.call_all(|_| std::future::ready(())).await;
+    Response::text(200, "live\n")
+}
+
+/// A broker that has diverged from the quorum never finishes its start.
+async fn not_ready(admin: &Admin) -> Response {
+    let has_diverged = admin.shards.call(CONTROLLER_SHARD, |shard| {
+        std::future::ready(shard.metadata.quorum().is_some_and(|quorum| quorum.has_diverged()))
+    });
+    match timeout(Duration::from_millis(200), has_diverged).await {
+        Ok(true) => Response::text(503, format!("not ready: {}\n", Exclusion::Diverged)),
+        _ => Response::text(503, "not ready: starting or stopping\n"),
+    }
+}
+
+/// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.
+async fn ready(admin: &Admin) -> Response {
+    let exclusion =
+        admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
+    let warning = match exclusion.await {
+        None => String::new(),
+        Some(why) if why.stays_ready() => format!("{why}\n"),
+        Some(why) => return Response::text(503, format!("not ready: {why}\n")),
+    };
+    let refusal = admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.produce_refusal()));
+    let text = match refusal.await {
+        Some(cause) => {
+            format!("ready\n{}\n", Problem::produce_rejected(admin.broker.config.node_id, &cause).text)
+        }
+        None => "ready\n".to_owned(),
+    };
+    Response::text(200, text + &warning)
+}
+
+async fn metrics(admin: &Admin) -> Response {
+    let of_shards = admin.shards.call_all(broker_server::metrics::figures).await;
+    let mut all = ShardFigures::of_broker(of_shards, &admin.broker.config);
+    let uptime = admin.broker.started.elapsed().as_secs_f64();
+    all.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
+    all.gauge(
+        "process_resident_memory_bytes",
+        "Resident memory size in bytes.",
+        &[],
+        memory::resident_bytes() as f64,
+    );
+    let labels = [("version", env!("CARGO_PKG_VERSION")), ("build", BUILD)];
+    all.gauge(
+        "broker_build_info",
+        "Always 1, with the broker's version and kind of build as labels.",
+        &labels,
+        1.0,
+    );
+    add_http_metrics(admin, &mut all);
+    Response::new(200, PROMETHEUS_TEXT, all.to_text())
+}
+
+fn add_http_metrics(admin: &Admin, all: &mut Samples) {
+    for (port, counts) in Port::ALL.iter().zip(&admin.responses) {
+        for (class, count) in ["2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts) {
+            let labels = [("service", port.client_id()), ("status", class)];
+            all.counter("broker_http_responses_total", "HTTP responses.", &labels, count.load(Relaxed));
+        }
+    }
+    let (versions, bytes) = admin.schemas.read(|state| (state.version_count(), state.memory_bytes()));
+    all.gauge(
+        "broker_schema_versions",
+        "Versions in this node's copy of the schema registry.",
+        &[],
+        versions as f64,
+    );
+    let share = bytes as f64 / admin.schemas.memory_bytes_max as f64;
+    all.gauge(
+        "broker_schema_memory_ratio",
+        "Memory of the schema registry, relative to its limit.",
+        &[],
+        share,
+    );
+    let invalid = admin.invalid_batches.load(Relaxed);
+    all.counter(
+        "broker_schema_invalid_batches_total",
+        "Record batches that schema validation rejected.",
+        &[],
+        invalid,
+    );
+}
+
+async fn client_metrics(admin: &Admin) -> Response {
+    match admin.client_metrics.metrics_page().await {
+        Some(page) => Response::new(200, PROMETHEUS_TEXT, page),
+        None => Response::text(503, "client metrics are unavailable\n"),
+    }
+}
+
+/// A listener as the node's page and the ready file show it.
+pub fn listener(listener: &ClientListener) -> serde_json::Value {
+    json!({
+        "name": *listener.name,
+        "protocol": listener.protocol.name(),
+        "address": listener.address.to_string(),
+        "advertised": listener.advertised.to_string(),
+    })
+}
+
+fn node(admin: &Admin) -> serde_json::Value {
+    let broker = &admin.broker;
+    json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "node_id": broker.config.node_id,
+        "listen": broker.main_listener().address.to_string(),
+        "advertised": broker.main_listener().advertised.to_string(),
+        "listeners": broker.listeners.iter().map(listener).collect::<Vec<_>>(),
+        "admin": broker.admin_address.to_string(),
+        "data_dir": broker.config.data_dir.display().to_string(),
+        "durability": broker.config.durability.to_string(),
+        "uptime_seconds": broker.started.elapsed().as_secs(),
+    })
+}
+
+async fn shards(admin: &Admin) -> Response {
+    let of_shards = admin.shards.call_all(|shard| {
+        std::future::ready(json!({
+            "shard": shard.id.0,
+            "core": shard.broker.cores_are_fixed.then_some(shard.broker.cores[shard.id.0]),
+            "connections": shard.net.get().map_or(0, |net| net.open()),
+            "requests_in_flight": shard.pulse.in_flight(),
+            "memory_budget_bytes": shard.budget.total_bytes(),
+            "memory_used_bytes": shard.budget.used_bytes(),
+        }))
+    });
+    Response::json(&of_shards.await)
+}

@@ -1,0 +1,26 @@
+//! Connects HTTP handlers to the Kafka client.
+//!
+//! - `operator`: the caller; `view`: the cluster metadata that it may see;
+//! - `transport`: carries the client's requests to nodes;
+//! - `routing`: takes leaders and replicas from this node's metadata image, so that pages need no Metadata requests;
+//! - `fetched`: fetches records; `positions`: where a reader continues;
+//! - `error`: turns client errors into HTTP responses.
+
+mod error;
+mod fetched;
+mod operator;
+mod positions;
+mod routing;
+mod transport;
+mod view;
+
+pub use error::topic_error;
+pub use fetched::{Fetched, fetch};
+pub use operator::Operator;
+pub use positions::Positions;
+pub use routing::{
+    all_leaders, leader, leaders, leaders_in, partition_indexes, partitions_to_read, replicas,
+    require_leader, selected_partitions,
+};
+pub use transport::Client;
+pub use view::View;

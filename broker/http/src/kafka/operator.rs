@@ -1,0 +1,27 @@
+//! Makes requests for a caller.
+
+use coord::types::BrokerId;
+
+use crate::access::Caller;
+use crate::state::Admin;
+
+/// An admitted caller on this node. Kafka requests are made with its permissions.
+#[derive(Clone, Copy)]
+pub struct Operator<'a> {
+    /// The state of this node.
+    pub admin: &'a Admin,
+    /// Whose permissions apply.
+    pub caller: &'a Caller,
+}
+
+impl<'a> Operator<'a> {
+    /// With all permissions. Its results must be limited to what the real caller may see.
+    pub fn node(admin: &'a Admin) -> Operator<'a> {
+        Operator { admin, caller: &admin.node }
+    }
+
+    /// The id of this node.
+    pub fn node_id(&self) -> BrokerId {
+        BrokerId(self.admin.broker.config.node_id)
+    }
+}

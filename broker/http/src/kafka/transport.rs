@@ -1,0 +1,236 @@
+//! A client transport without sockets. It hands request frames to this node's handlers, or to another node over the cluster links.
+//!
+//! Frames are encoded and decoded on the HTTP thread, not on a shard.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_runtime::placement::ShardId;
+use broker_server::api::operator_links;
+use broker_server::shard::peers;
+use broker_transport::net::LENGTH_BYTES;
+use bytes::Bytes;
+use coord::types::BrokerId;
+use kafka_client::{ClientError, Config, Route, Stream, Target, Transport};
+use protocol::ApiKey;
+use protocol::wire::Few;
+
+use crate::access::Port;
+use crate::kafka::Operator;
+
+/// The timeout that is sent in requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Additional time to wait for a response, so that a node can report its own timeout.
+const RESPONSE_GRACE: Duration = Duration::from_secs(5);
+
+/// Versions are not negotiated. Every release that can be in the same cluster must support these.
+const VERSIONS: &[(ApiKey, i16)] = &[
+    (ApiKey::AlterClientQuotas, 1),
+    (ApiKey::AlterUserScramCredentials, 0),
+    (ApiKey::ConsumerGroupDescribe, 1),
+    (ApiKey::CreateAcls, 3),
+    (ApiKey::CreatePartitions, 3),
+    (ApiKey::CreateTopics, 7),
+    (ApiKey::DeleteAcls, 3),
+    (ApiKey::DeleteGroups, 2),
+    (ApiKey::DeleteTopics, 6),
+    (ApiKey::DescribeAcls, 3),
+    (ApiKey::DescribeClientQuotas, 1),
+    (ApiKey::DescribeConfigs, 4),
+    (ApiKey::DescribeGroups, 6),
+    (ApiKey::DescribeLogDirs, 4),
+    (ApiKey::DescribeProducers, 0),
+    (ApiKey::DescribeQuorum, 2),
+    (ApiKey::DescribeTransactions, 0),
+    (ApiKey::DescribeUserScramCredentials, 0),
+    (ApiKey::Fetch, 12),
+    (ApiKey::FindCoordinator, 4),
+    (ApiKey::IncrementalAlterConfigs, 1),
+    (ApiKey::InitProducerId, 5),
+    (ApiKey::ListGroups, 5),
+    (ApiKey::ListOffsets, 7),
+    (ApiKey::ListTransactions, 1),
+    (ApiKey::Metadata, 12),
+    (ApiKey::OffsetCommit, 9),
+    (ApiKey::OffsetFetch, 8),
+    (ApiKey::Produce, 12),
+    // Only sent to a node that has listed a streams group.
+    (ApiKey::StreamsGroupDescribe, 1),
+    (ApiKey::WriteTxnMarkers, 1),
+    // Only sent for a tiered topic.
+    (ApiKey::DescribeTieredLogs, 0),
+    // Only sent for a share group.
+    (ApiKey::AlterShareGroupOffsets, 0),
+    (ApiKey::DescribeShareGroupOffsets, 1),
+    (ApiKey::ShareGroupDescribe, 1),
+];
+
+/// The console's Kafka client.
+pub type Client<'a> = kafka_client::Client<NodeTransport<'a>>;
+
+impl<'a> Operator<'a> {
+    /// A client that acts for this operator. It does not retry, so a page fails fast and a change is never sent twice.
+    pub fn client(self) -> Client<'a> {
+        self.retrying_client(Duration::ZERO)
+    }
+
+    /// A client that retries, for requests that are safe to repeat.
+    pub fn retrying_client(self, retry_timeout: Duration) -> Client<'a> {
+        let config = Config {
+            retry_timeout,
+            ..Config::new(self.caller.port.client_id(), Vec::new(), REQUEST_TIMEOUT)
+        };
+        Client::new(NodeTransport(self), config)
+    }
+}
+
+/// Reaches nodes by id.
+pub struct NodeTransport<'a>(Operator<'a>);
+
+impl NodeTransport<'_> {
+    /// This node if it is a broker, otherwise an unfenced broker.
+    async fn any_broker(&self) -> Result<BrokerId, ClientError> {
+        if self.0.admin.broker.config.process_roles.broker() {
+            return Ok(self.0.node_id());
+        }
+        let unavailable = |reason: &str| ClientError::Connect {
+            address: "a broker".to_owned(),
+            source: io::Error::other(reason),
+        };
+        let view = self.0.view().await.map_err(|_| unavailable("this node has no cluster metadata yet"))?;
+        view.active().first().copied().ok_or_else(|| unavailable("all brokers are down"))
+    }
+}
+
+impl<'a> Transport for NodeTransport<'a> {
+    type Stream = NodeStream<'a>;
+
+    async fn connect(&self, address: &str, _timeout: Duration) -> Result<NodeStream<'a>, ClientError> {
+        let source = io::Error::new(io::ErrorKind::Unsupported, "the console reaches nodes only by id");
+        Err(ClientError::Connect { address: address.to_owned(), source })
+    }
+
+    async fn route(&self, target: Target) -> Result<Option<Route<NodeStream<'a>>>, ClientError> {
+        let node = match target {
+            Target::AnyBroker => self.any_broker().await?,
+            // Every node forwards to the active controller.
+            Target::Controller => self.0.node_id(),
+            Target::Broker(id) => BrokerId(id),
+        };
+        let is_forwarded = matches!(target, Target::Controller);
+        let stream = NodeStream { operator: self.0, node, is_forwarded, request: None };
+        let versions = VERSIONS.iter().map(|&(key, version)| (key as i16, version..=version)).collect();
+        Ok(Some(Route { peer: stream.peer(), stream, versions }))
+    }
+
+    fn now(&self) -> Duration {
+        self.0.admin.broker.started.elapsed()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+}
+
+/// Exchanges one request at a time with one node. A request is delivered when its response is awaited.
+pub struct NodeStream<'a> {
+    operator: Operator<'a>,
+    node: BrokerId,
+    /// Whether `node` forwards the requests to the active controller.
+    is_forwarded: bool,
+    /// The pending request, without its length prefix.
+    request: Option<Bytes>,
+}
+
+impl NodeStream<'_> {
+    fn peer(&self) -> String {
+        match self.is_forwarded {
+            true => "the active controller".to_owned(),
+            false => format!("node {}", self.node.0),
+        }
+    }
+
+    fn error(&self, reason: impl Into<String>) -> ClientError {
+        ClientError::Connection { address: self.peer(), source: io::Error::other(reason.into()) }
+    }
+
+    async fn exchange(&self, request: Bytes) -> Result<Vec<Bytes>, String> {
+        static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+        let Operator { admin, caller } = self.operator;
+        let (node, is_local) = (self.node, self.node == self.operator.node_id());
+        let session = caller.session.clone();
+        let shard = match caller.port {
+            Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shards()),
+            _ => CONTROLLER_SHARD,
+        };
+        let response = admin.shards.call(shard, move |shard| {
+            let shard = shard.clone();
+            async move {
+                if shard.net.get().is_none() {
+                    return Err("this node is still starting".to_owned());
+                }
+                match is_local {
+                    true => operator_links::answer_here(&shard, session, request).await,
+                    false => peers::answer_there(&shard, node, &session, request).await,
+                }
+            }
+        });
+        response.await
+    }
+}
+
+impl Stream for NodeStream<'_> {
+    fn throttled(&mut self, time_ms: i32) {
+        self.operator.admin.throttles.note(self.operator.caller, time_ms.into());
+    }
+
+    async fn send(&mut self, frame: Few<Bytes>) -> Result<(), ClientError> {
+        self.request = Some(frame_body(&frame));
+        Ok(())
+    }
+
+    async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError> {
+        let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
+        match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
+            Ok(Ok(segments)) => Ok(frame_body(&segments)),
+            // Every release rejects an unknown kind of request with these words.
+            Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Refused {
+                what: self.peer(),
+                code: protocol::ErrorCode::UNSUPPORTED_VERSION,
+                message: Some(format!(
+                    "{} must be upgraded before it can serve the HTTP requests of users",
+                    self.peer()
+                )),
+            }),
+            Ok(Err(reason)) => Err(self.error(reason)),
+            Err(_) => Err(self.error("request timed out")),
+        }
+    }
+}
+
+/// Joins the segments of a frame and strips its length prefix. A truncated frame becomes empty, which fails to decode.
+fn frame_body(segments: &[Bytes]) -> Bytes {
+    let frame: Bytes = match segments {
+        [frame] => frame.clone(),
+        _ => segments.concat().into(),
+    };
+    frame.slice(LENGTH_BYTES.min(frame.len())..)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_length_prefix_is_stripped_wherever_the_segments_are_split() {
+        let frame = Bytes::from_static(b"\0\0\0\x02ab");
+        assert_eq!(frame_body(std::slice::from_ref(&frame)), "ab");
+        for split in 0..=frame.len() {
+            assert_eq!(frame_body(&[frame.slice(..split), frame.slice(split..)]), "ab");
+        }
+        assert_eq!(frame_body(&[frame.slice(..2)]), "");
+        assert_eq!(frame_body(&[]), "");
+    }
+}

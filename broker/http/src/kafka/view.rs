@@ -1,0 +1,133 @@
+//! The cluster's metadata, as this node has heard of it. The shard gives shared parts away, and the rest is done here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_engine::controller::CONTROLLER_SHARD;
+use coord::config::TopicDefaults;
+use coord::health::FormatVersion;
+use coord::health::PartitionProblems;
+use coord::metadata::{BrokerRegistration, TopicImage};
+use coord::security::{Operation, ResourceType};
+use coord::types::BrokerId;
+use kafka_client::ClientError;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::http::Response;
+use crate::kafka::Operator;
+use crate::state::Topics;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// So many topics are taken from the shard at once: it has other things to do.
+const TOPICS_AT_ONCE: usize = 500;
+
+/// The metadata at one moment.
+pub struct View {
+    /// The cluster.
+    pub cluster_id: Uuid,
+    /// The active controller, or none.
+    pub controller: Option<BrokerId>,
+    /// All registered brokers.
+    pub brokers: Vec<BrokerRegistration>,
+    /// For each of them, how many directories are cordoned.
+    pub cordoned_dirs: Vec<usize>,
+    /// The topics that the caller may describe, by name.
+    pub topics: Topics,
+    /// The configs that topics have if they say nothing else.
+    pub defaults: TopicDefaults,
+    /// The cluster's format version.
+    pub format: FormatVersion,
+    /// Why this broker takes no records from producers, if it does not.
+    pub produce_refusal: Option<String>,
+    offset: i64,
+}
+
+fn starting() -> Response {
+    Response::error(503, "this node is starting and has no cluster metadata yet")
+}
+
+impl Operator<'_> {
+    /// What this node knows of the cluster.
+    pub async fn view(&self) -> Result<View, Response> {
+        let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
+            let image = shard.image();
+            let leader = shard.metadata.quorum().map(|quorum| quorum.status().leader);
+            let cordoned = |broker: &BrokerRegistration| {
+                (0..broker.log_dirs.count()).filter(|at| image.is_directory_cordoned(broker.id, *at)).count()
+            };
+            std::future::ready(View {
+                cluster_id: image.cluster_id(),
+                controller: leader.filter(|leader| leader.is_some()),
+                brokers: image.brokers().cloned().collect(),
+                cordoned_dirs: image.brokers().map(cordoned).collect(),
+                topics: Topics::default(),
+                defaults: shard.live().topic_defaults.clone(),
+                format: shard.image().format_version(),
+                produce_refusal: shard.produce_refusal(),
+                offset: image.next_offset(),
+            })
+        });
+        let mut view = timeout(PATIENCE, view).await.map_err(|_| starting())?;
+        if view.cluster_id.is_nil() {
+            return Err(starting());
+        }
+        let known = &self.admin.topics;
+        view.topics = match known.get(view.offset) {
+            Some(topics) => topics,
+            None => {
+                let topics = timeout(PATIENCE, self.all_topics()).await.map_err(|_| starting())?.into();
+                known.insert(view.offset, &topics);
+                topics
+            }
+        };
+        if !self.caller.is_super_user() {
+            view.topics =
+                view.topics.iter().filter(|topic| self.caller.sees_topic(&topic.name)).cloned().collect();
+        }
+        Ok(view)
+    }
+
+    async fn all_topics(&self) -> Vec<Arc<TopicImage>> {
+        let mut topics: Vec<Arc<TopicImage>> = Vec::new();
+        loop {
+            let last = topics.last().map(|topic| Arc::clone(&topic.name));
+            let more = self.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+                let (image, last) = (shard.image(), last.unwrap_or_default());
+                let behind = image.topics_from(&last).filter(|topic| topic.name != last);
+                std::future::ready(behind.take(TOPICS_AT_ONCE).cloned().collect::<Vec<_>>())
+            });
+            let more = more.await;
+            let is_all = more.len() < TOPICS_AT_ONCE;
+            topics.extend(more);
+            if is_all {
+                return topics;
+            }
+        }
+    }
+
+    /// One topic.
+    pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
+        self.caller.require(Operation::Describe, ResourceType::Topic, name)?;
+        let found = timeout(PATIENCE, self.admin.topic(name)).await.map_err(|_| starting())?;
+        found.ok_or_else(|| ClientError::NoSuchTopic { name: name.to_owned(), nearest: None }.into())
+    }
+}
+
+impl View {
+    /// Brokers that take part.
+    pub fn active(&self) -> Vec<BrokerId> {
+        self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+    }
+
+    /// The ids of the unfenced brokers, as the Kafka client takes them.
+    pub fn active_ids(&self) -> Vec<i32> {
+        self.active().iter().map(|broker| broker.0).collect()
+    }
+
+    /// What is wrong with a topic's partitions.
+    pub fn problems(&self, topic: &TopicImage) -> PartitionProblems {
+        PartitionProblems::of_topic(topic, &self.defaults, self.format)
+    }
+}
