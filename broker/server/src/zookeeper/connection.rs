@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use broker_engine::znodes::Buffers;
 use broker_engine::znodes::front::{Front, Sink};
-use broker_engine::znodes::home::{self, Incoming};
+use broker_engine::znodes::home::Incoming;
 use broker_runtime::placement::ShardId;
 use broker_runtime::{self as runtime, TcpStream};
 use broker_transport::net::listener::ListenerId;
@@ -85,9 +85,7 @@ impl Upstream {
     /// Passes on what comes from the connection.
     pub fn tell(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: Incoming) {
         match self {
-            Upstream::Shard(owner) => {
-                shard.mesh.tell(*owner, move |there| home::take(there, connection, incoming));
-            }
+            Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, incoming),
             Upstream::Node(upward) => upward.tell(connection, incoming),
         }
     }

@@ -5,9 +5,11 @@ use std::rc::Rc;
 use broker_engine::coordinators::hosted::{Coordinators, Partition};
 use broker_engine::coordinators::{CoordinatorHost, LoadReport};
 use broker_engine::znodes::front::Fronts;
+use broker_engine::znodes::home::Incoming;
 use broker_engine::znodes::{ZnodeHost, Znodes, home};
 use broker_runtime as runtime;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
+use broker_runtime::placement::ShardId;
 use coord::coordinator::Now;
 use coord::znode::words::{Addressee, Facts};
 use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord};
@@ -15,6 +17,14 @@ use coord::znode::{Asked, ConnectionId, Delivery, Output, ZnodeCoordinator, Znod
 use crate::shard::Shard;
 
 const LOGGER: &str = "broker::shard::znodes";
+
+impl Shard {
+    /// Passes a connection's input to the shard that hosts the tree. Not inlined, so that its handling is optimized with this crate.
+    #[inline(never)]
+    pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, incoming: Incoming) {
+        self.mesh.tell(owner, move |there| home::take(there, connection, incoming));
+    }
+}
 
 impl ZnodeHost for Shard {
     fn znodes(&self) -> &Znodes<Shard> {
