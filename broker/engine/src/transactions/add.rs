@@ -4,10 +4,10 @@
 
 use std::rc::Rc;
 
-use broker_runtime::join_all;
 use coord::names::{GROUP_METADATA_TOPIC, is_internal};
 use coord::transaction::api::Partitions;
 use coord::transaction::{Producer, Request};
+use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,

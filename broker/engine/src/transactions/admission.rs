@@ -14,10 +14,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
-use broker_runtime::join_all;
 use coord::planted::{Planted, PlantedBug};
 use coord::transaction::Producer;
 use futures::FutureExt;
+use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::AddPartitionsToTxnRequest;
 use protocol::messages::add_partitions_to_txn::{

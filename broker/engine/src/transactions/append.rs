@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use broker_runtime::join_all;
 use coord::transaction::Producer;
 use coord::transaction::state::EPOCH_PER_TRANSACTION;
+use futures::future::join_all;
 use futures::future::{Either, ready};
 use protocol::ErrorCode;
 use protocol::records::BatchView;

@@ -5,12 +5,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
 use coord::coordinator::Coordinator;
 use coord::group::GroupCoordinator;
 use coord::planted::PlantedBug;
 use coord::transaction::Producer;
+use futures::future::join_all;
 use protocol::ErrorCode;
 use protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
