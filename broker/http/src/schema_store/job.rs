@@ -21,7 +21,7 @@ pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
 /// What a worker does with a schema and each input.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Operation {
-    /// Yields an [`Inspection`] as JSON. The argument says whether to normalize the text.
+    /// Yields an `Inspection` as JSON. The argument says whether to normalize the text.
     Inspect(bool),
     /// See `Parsed::serialized`.
     Serialize,
