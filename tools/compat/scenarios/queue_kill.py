@@ -186,16 +186,16 @@ class Scenario:
         consumer.close()
         return letters
 
-    def conclude(self, report: Report, successor: int) -> None:
+    def conclude(self, report: Report) -> None:
         def lags() -> list[bytes]:
             return subprocess.check_output([os.environ["FRANZ_GO"], "share-lags", QUEUE]).split()
 
         report.check(self.producer.flush(TIMEOUT_SECONDS) == 0, f"{len(self.values)} records are produced")
-        # After a leader change a client may discard records without releasing them. As in Kafka, they stay locked until it closes.
-        report.check(all(worker.close() for worker in self.workers), "the workers close without an error")
-        last = Worker(successor, self.history.path)
+        # After a leader change franz-go drops acknowledgements (`filterStaleEntries`). As in Kafka, those records stay locked until it closes.
+        java = [worker for worker in self.workers if worker.name.startswith("java")]
+        report.check(all(worker.close() for worker in self.workers if worker not in java), "the franz-go workers close without an error")
         wait_until(lambda: f"the lags are 0: {lags()}", lambda: lags() == [b"0"] * PARTITIONS, TIMEOUT_SECONDS, pause=0.5)
-        report.check(last.close(), "a new worker finishes the remaining records")
+        report.check(all(worker.close() for worker in java), "the Java workers finish the remaining records, and close without an error")
         history, letters = self.history, self.dead_letters()
         history.update()
         # An accept may take effect although a kill loses its response.
@@ -230,7 +230,7 @@ def main() -> int:
             topic = (OFFSETS, QUEUE, DEAD_LETTERS)[kill % 3]
             report.say(f"{kill + 1}: killed {scenario.kill_worker(len(CLIENTS) + kill)}, and node {scenario.kill_leader(topic)}, a leader of {topic}")
             scenario.await_workers()
-        scenario.conclude(report, len(CLIENTS) + options.kills)
+        scenario.conclude(report)
     except RuntimeError as error:
         report.check(False, str(error))
     return report.close(cluster)
