@@ -4,7 +4,6 @@ Without arguments it checks against advisories.toml, needs no network, and fails
 `--update` first rewrites that file from the current database: a git URL, or the directory of a clone.
 """
 
-import datetime
 import json
 import operator
 import re
@@ -62,8 +61,7 @@ def update(database: Path, names: set[str]) -> None:
     if not lines:
         sys.exit(f"{database} has no advisories for our packages; is it the RustSec database?")
     covered = f'covered = """\n{textwrap.fill(" ".join(sorted(names)), 140, break_on_hyphens=False)}\n"""\n'
-    updated = f"updated = {datetime.datetime.now(datetime.UTC).date()}\n"
-    KNOWN.write_text("".join([KNOWN.read_text().splitlines(keepends=True)[0], updated, covered, *sorted(lines)]))
+    KNOWN.write_text("".join([KNOWN.read_text().splitlines(keepends=True)[0], covered, *sorted(lines)]))
 
 
 def main() -> int:
@@ -75,8 +73,8 @@ def main() -> int:
                 subprocess.run(["git", "clone", "--quiet", "--depth=1", source, clone], check=True)
             update(Path(source if Path(source).is_dir() else clone), {package["name"] for package in packages})
     known = tomllib.loads(KNOWN.read_text())
-    print(f"advisories as of {known.pop('updated')}; --update fetches newer ones")
     uncovered = sorted({package["name"] for package in packages} - set(known.pop("covered").split()))
+    print(f"the newest known advisory is {max(known)}; --update fetches the current list")
     affecting = {
         name: f"{package['name']} {package['version']}"
         for name, advisory in known.items()
