@@ -12,11 +12,10 @@ import statistics
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 from certificates import Certificates
 from machine import Broker, Machine, start
-from schemas import cpu_seconds, url
+from schemas import cpu_seconds, wrk_arguments
 from small import ONE_RECORD
 
 SECONDS = 3
@@ -42,16 +41,14 @@ def program(arguments: Callable[[Broker], list[str]], count: str) -> Load:
 
 
 def http_produce(broker: Broker) -> list[str]:
-    script = Path(broker.folder, "produce.lua")
-    script.write_text('wrk.method = "POST"; wrk.body = string.rep("x", 100)')
-    return ["wrk", "-t1", "-c16", f"-d{SECONDS}s", "-s", str(script), url(broker, "http_proxy") + "/v1/topics/small/records"]
+    return [*wrk_arguments(broker, "HTTP produce"), f"-d{SECONDS}s"]
 
 
 def handshakes(broker: Broker) -> list[str]:
     return ["openssl", "s_time", "-connect", broker.bootstrap, "-new", "-time", str(SECONDS)]
 
 
-# Fetches and HTTP use the topics of earlier loads.
+# Fetches use the topics of earlier loads.
 PLAIN = {
     "produce, 100 B at 1,000,000/s": bench("produce", "--topic", "million", "--rate", "1M", *TIMED),
     "produce, 16 KiB batches": bench("produce", "--topic", "java", "--size", "1KiB", "--batch-bytes", "16KiB", "--partitions", "24", "--rate", "30k", *TIMED),

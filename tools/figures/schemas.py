@@ -30,6 +30,13 @@ def url(broker: Broker, port: str) -> str:
     return "http://" + json.loads(Path(broker.folder, "ready").read_text())[port]
 
 
+def wrk_arguments(broker: Broker, load: str, is_paced: bool = False) -> list[str]:
+    port, text = LOADS[load]
+    script = Path(broker.folder, "load.lua")
+    script.write_text(text + is_paced * " delay = function() return math.random(4, 10) end")
+    return ["wrk", "-t1", "-c16", "-s", str(script), url(broker, port)]
+
+
 def cpu_seconds(broker: Broker) -> float:
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{broker.process.pid}/task").glob("*/schedstat")) / 1e9
 
@@ -55,10 +62,7 @@ def restart_seconds(broker: Broker) -> tuple[float, float]:
 @contextlib.contextmanager
 def loaded(broker: Broker, load: str, counts: list[int], is_paced: bool = False) -> Iterator[None]:
     """16 connections send as fast as they can, or about 2,000 requests per second. Appends the number of responses to `counts`."""
-    port, text = LOADS[load]
-    script = Path(broker.folder, "load.lua")
-    script.write_text(text + is_paced * " delay = function() return math.random(4, 10) end")
-    wrk = start(["taskset", "-c", broker.machine.client_cores, "wrk", "-t1", "-c16", "-d1h", "-s", str(script), url(broker, port)], preexec_fn=give_way)
+    wrk = start(["taskset", "-c", broker.machine.client_cores, *wrk_arguments(broker, load, is_paced), "-d1h"], preexec_fn=give_way)
     try:
         yield
     finally:

@@ -24,8 +24,10 @@ use broker_http::state::Admin;
 /// A shard that does not answer for so long is not well.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The kind of this build. A development build is slower, and aborts on more assertions.
-pub const BUILD: &str = if cfg!(debug_assertions) { "development" } else { "release" };
+/// A development build is slower, and aborts on more assertions.
+pub const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions);
+/// The kind of this build, for logs and metrics.
+pub const BUILD: &str = if IS_DEVELOPMENT_BUILD { "development" } else { "release" };
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 

@@ -29,7 +29,7 @@ pub(super) fn summary(info: &BrokerInfo) -> String {
         Durability::Sync => "sync (acknowledged records survive a power failure)",
         Durability::Write => "write (a power failure can lose acknowledged records)",
     };
-    let build = match cfg!(debug_assertions) {
+    let build = match broker_admin::pages::IS_DEVELOPMENT_BUILD {
         true => "\x20 build       development; for production, use: cargo run --release --bin broker\n",
         false => "",
     };
