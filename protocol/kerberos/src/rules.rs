@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use regex::{Captures, Regex};
+use regex::Regex;
 
 const RULES_BYTES_MAX: usize = 16 * 1024;
 
@@ -10,9 +10,13 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"^RULE:\[([0-9]):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?$")
         .expect("a valid pattern")
 });
-/// A reference such as `$1`, or an escaped character.
-static REFERENCE: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\$([0-9])|\\(.)").expect("a valid pattern"));
+/// A token of a format: a reference such as `$1`, or text. A backslash has no special meaning there.
+static FORMAT_TOKEN: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\$([0-9]*)|[^$]+").expect("a valid pattern"));
+/// A token of a replacement, in the syntax of Java's `Matcher`: `$1`, `${name}`, an escaped character, text, or a stray `$` or `\`.
+static REPLACEMENT_TOKEN: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"\$([0-9]+)|\$\{([0-9A-Za-z]+)\}|\\(.)|([^$\\]+)|[$\\]").expect("a valid pattern")
+});
 
 /// Comma-separated rules: `DEFAULT`, or `RULE:[COMPONENTS:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. The first one that applies decides.
 #[derive(Debug)]
@@ -27,11 +31,19 @@ enum Rule {
 #[derive(Debug)]
 struct Rewrite {
     components: usize,
-    format: String,
+    format: Vec<Piece>,
     filter: Option<Regex>,
-    substitution: Option<(Regex, String)>,
+    substitution: Option<(Regex, Vec<Piece>)>,
     is_global: bool,
     case: fn(&str) -> String,
+}
+
+/// A part of a format or a replacement.
+#[derive(Debug)]
+enum Piece {
+    Text(String),
+    /// The index of a component or a capturing group.
+    Reference(usize),
 }
 
 impl LocalRules {
@@ -71,19 +83,19 @@ impl Rewrite {
             RULE.captures(rule).ok_or("expected DEFAULT or RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/")?;
         let part = |index| found.get(index).map(|part| part.as_str());
         let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-        let components = digit(&found[1]);
-        if REFERENCE
-            .captures_iter(&found[2])
-            .filter_map(|one| one.get(1))
-            .any(|index| digit(index.as_str()) > components)
-        {
-            return Err("the format refers to a component that does not exist".to_owned());
-        }
+        let components = found[1].parse().expect("the pattern matches one digit");
+        let substitution = match part(4).map(compile).transpose()? {
+            Some(pattern) => {
+                let replacement = parse_replacement(&found[5], &pattern)?;
+                Some((pattern, replacement))
+            }
+            None => None,
+        };
         Ok(Rewrite {
             components,
-            format: found[2].to_owned(),
+            format: parse_format(&found[2], components)?,
             filter: part(3).map(|filter| compile(&format!(r"\A(?:{filter})\z"))).transpose()?,
-            substitution: part(4).map(compile).transpose()?.zip(part(5).map(str::to_owned)),
+            substitution,
             is_global: part(6).is_some(),
             case: match part(7) {
                 Some("L") => str::to_lowercase,
@@ -103,24 +115,73 @@ impl Rewrite {
             return None;
         }
         if let Some((pattern, replacement)) = &self.substitution {
-            let replace =
-                |groups: &Captures<'_>| expand(replacement, |index| Some(groups.get(index)?.as_str()));
-            name = pattern.replacen(&name, usize::from(!self.is_global), replace).into_owned();
+            name = substitute(&name, pattern, replacement, self.is_global);
         }
         Some((self.case)(&name))
     }
 }
 
-fn digit(text: &str) -> usize {
-    text.parse().expect("the pattern matches one digit")
+fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, String> {
+    let pieces = FORMAT_TOKEN.captures_iter(format).map(|token| match token.get(1) {
+        None => Ok(Piece::Text(token[0].to_owned())),
+        Some(digits) => match digits.as_str().parse::<usize>() {
+            Ok(index) if index <= components => Ok(Piece::Reference(index)),
+            _ => Err(format!("{} in the format does not refer to a component", &token[0])),
+        },
+    });
+    pieces.collect()
 }
 
-fn expand<'v>(template: &str, value: impl Fn(usize) -> Option<&'v str>) -> String {
-    let replace = |found: &Captures<'_>| match found.get(1) {
-        Some(index) => value(digit(index.as_str())).unwrap_or_default().to_owned(),
-        None => found[2].to_owned(),
-    };
-    REFERENCE.replace_all(template, replace).into_owned()
+/// A reference to a missing group is an error. Expanding it to nothing could give all principals the same name.
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
+    let mut pieces = Vec::new();
+    for token in REPLACEMENT_TOKEN.captures_iter(replacement) {
+        let part = |index| token.get(index).map(|part| part.as_str());
+        let invalid = || format!("{} in the replacement does not refer to a group", &token[0]);
+        if let Some(digits) = part(1) {
+            // Java takes as many digits as still name a group.
+            let numbers = (1..=digits.len()).map_while(|end| {
+                let index = digits[..end].parse::<usize>().ok()?;
+                (index < pattern.captures_len()).then_some((index, &digits[end..]))
+            });
+            let (index, rest) = numbers.last().ok_or_else(invalid)?;
+            pieces.extend([Piece::Reference(index), Piece::Text(rest.to_owned())]);
+        } else if let Some(name) = part(2) {
+            let index = pattern.capture_names().position(|known| known == Some(name));
+            pieces.push(Piece::Reference(index.ok_or_else(invalid)?));
+        } else {
+            pieces.push(Piece::Text(part(3).or(part(4)).ok_or_else(invalid)?.to_owned()));
+        }
+    }
+    Ok(pieces)
+}
+
+/// Unlike `Regex::replace_all`, Java also replaces an empty match that directly follows another match.
+fn substitute(name: &str, pattern: &Regex, replacement: &[Piece], is_global: bool) -> String {
+    let (mut result, mut copied, mut from) = (String::new(), 0, Some(0));
+    while let Some(groups) = from.and_then(|from| pattern.captures_at(name, from)) {
+        let found = groups.get(0).expect("group 0 is the match");
+        result += &name[copied..found.start()];
+        result += &expand(replacement, |index| Some(groups.get(index)?.as_str()));
+        copied = found.end();
+        from = match (is_global, found.is_empty()) {
+            (false, _) => None,
+            (true, false) => Some(copied),
+            (true, true) => name[copied..].chars().next().map(|next| copied + next.len_utf8()),
+        };
+    }
+    result + &name[copied..]
+}
+
+fn expand<'v>(pieces: &[Piece], value: impl Fn(usize) -> Option<&'v str>) -> String {
+    let mut result = String::new();
+    for piece in pieces {
+        match piece {
+            Piece::Text(text) => result += text,
+            Piece::Reference(index) => result += value(*index).unwrap_or_default(),
+        }
+    }
+    result
 }
 
 #[cfg(test)]
@@ -147,6 +208,36 @@ mod tests {
         }
         for invalid in ["default", "RULE:[1:$2]", "RULE:[1:$1]([)", "RULE:[1:$1]s/a/b"] {
             assert!(LocalRules::parse(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn formats_and_replacements_expand_as_in_kafka() {
+        for (rule, user) in [
+            (r"RULE:[1:CORP\$1]", r"CORP\ann"),
+            (r"RULE:[1:\x$01]", r"\xann"),
+            (r"RULE:[1:$1]s/(.+)/CORP\\$1\$/", r"CORP\ann$"),
+            (r"RULE:[1:$1]s/(?<name>.+)/x-${name}/", "x-ann"),
+            (r"RULE:[1:$1]s/(.+)/$10/", "ann0"),
+            (r"RULE:[1:$1]s/()()()()()()()()()(.+)/$100/", "ann0"),
+            (r"RULE:[1:$1]s/n/x/", "axn"),
+            (r"RULE:[1:$1]s/(.*)/$1x/g", "annxx"),
+        ] {
+            assert_eq!(LocalRules::parse(rule).unwrap().user("ann@R", "R").as_deref(), Some(user), "{rule}");
+        }
+    }
+
+    #[test]
+    fn a_reference_that_kafka_cannot_expand_is_rejected() {
+        for rule in [
+            "RULE:[1:$10]",
+            "RULE:[1:$user]",
+            "RULE:[1:$1]s/(.+)/user$2/",
+            "RULE:[1:$1]s/(.+)/${name}/",
+            "RULE:[1:$1]s/(.+)/$name/",
+            r"RULE:[1:$1]s/(.+)/$1\/",
+        ] {
+            assert!(LocalRules::parse(rule).is_err(), "{rule}");
         }
     }
 

@@ -59,7 +59,8 @@ impl SubjectMapping {
                 return Err(invalid());
             }
             let pattern = Regex::new(&format!(r"\A(?:{pattern})\z")).map_err(|error| error.to_string())?;
-            rules.push(Rule::Replace { pattern, replacement: groups(replacement), case });
+            let replacement = groups(replacement, pattern.captures_len());
+            rules.push(Rule::Replace { pattern, replacement, case });
             rest = after.trim_start_matches(separators);
         }
         if rules.is_empty() {
@@ -97,16 +98,21 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-/// `$1x` is group 1 and an x in Java, and a group called `1x` here.
-fn groups(replacement: &str) -> String {
+/// Translates Java's references. There, a reference has as many digits as still name one of the `count` groups: `$1x` is group 1 and an x.
+fn groups(replacement: &str, count: usize) -> String {
     let mut result = String::with_capacity(replacement.len() + 2);
     let mut rest = replacement.chars().peekable();
     while let Some(character) = rest.next() {
         match character {
             '$' if rest.peek().is_some_and(char::is_ascii_digit) => {
-                result.push_str("${");
-                result.extend(rest.next());
-                result.push('}');
+                let mut index = rest.next().and_then(|digit| digit.to_digit(10)).unwrap_or(0) as usize;
+                while let Some(digit) = rest.peek().and_then(|next| next.to_digit(10))
+                    && index * 10 + (digit as usize) < count
+                {
+                    index = index * 10 + digit as usize;
+                    rest.next();
+                }
+                result.push_str(&format!("${{{index}}}"));
             }
             '\\' => match rest.next() {
                 Some('$') => result.push_str("$$"),
@@ -132,6 +138,13 @@ mod tests {
         assert_eq!(name("CN=Bob,O=y"), "CN=Bob,O=y");
         assert_eq!(SubjectMapping::parse("").unwrap().name("CN=a"), Some("CN=a".to_owned()));
         assert_eq!(SubjectMapping::parse("RULE:^CN=a$/$1x\\$/U").unwrap().name("CN=b"), None);
+    }
+
+    #[test]
+    fn a_reference_has_as_many_digits_as_name_a_group() {
+        let name = |rule: &str| SubjectMapping::parse(rule).unwrap().name("CN=ann").unwrap();
+        assert_eq!(name("RULE:CN=(.*)/$10/"), "ann0");
+        assert_eq!(name("RULE:(CN)=()()()()()()()()(.*)/$10/"), "ann");
     }
 
     #[test]
