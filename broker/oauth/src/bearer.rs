@@ -8,6 +8,7 @@ use protocol::sasl::bearer::from_base64url;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::json::parse_object;
 use crate::jwk::KeySet;
 
 /// The most signatures around one set of claims (nested JWTs, RFC 7519 section 7.2).
@@ -93,13 +94,11 @@ impl TokenKeys {
     pub fn check(&self, token: &str, now_s: i64) -> Result<Bearer, BearerError> {
         let claims = self.verified_claims(token, NESTING_MAX)?;
         let missing = |name: &str| BearerError::MissingClaim(name.to_owned());
-        let time_s = |name: &str| claims[name].as_f64().map(|time| time as i64).ok_or_else(|| missing(name));
-        let ends_s = time_s("exp")?;
-        if ends_s < now_s - self.skew_s {
-            return Err(BearerError::InvalidClaim("has expired"));
-        }
-        if !claims["nbf"].is_null() && time_s("nbf")? > now_s + self.skew_s {
-            return Err(BearerError::InvalidClaim("is not valid yet"));
+        let ends_s = self.check_times(&claims, now_s)?;
+        // Registered claims must have their type even if nothing uses them.
+        let is_mistyped = |name: &&str| !matches!(claims[*name], Value::Null | Value::String(_));
+        if let Some(name) = ["iss", "sub", "jti"].into_iter().find(is_mistyped) {
+            return Err(missing(name));
         }
         if let Some(issuer) = &self.issuer
             && claims["iss"].as_str().ok_or_else(|| missing("iss"))? != issuer
@@ -108,12 +107,14 @@ impl TokenKeys {
                 "has an issuer other than sasl.oauthbearer.expected.issuer",
             ));
         }
+        let audience = match &claims["aud"] {
+            Value::Null => None,
+            Value::Array(all) if all.iter().all(Value::is_string) => Some(all.as_slice()),
+            one @ Value::String(_) => Some(std::slice::from_ref(one)),
+            _ => return Err(missing("aud")),
+        };
         if !self.audience.is_empty() {
-            let audience = match &claims["aud"] {
-                Value::Array(all) if all.iter().all(Value::is_string) => all.as_slice(),
-                one @ Value::String(_) => std::slice::from_ref(one),
-                _ => return Err(missing("aud")),
-            };
+            let audience = audience.ok_or_else(|| missing("aud"))?;
             if !audience.iter().any(|one| self.audience.iter().any(|expected| one == expected)) {
                 return Err(BearerError::InvalidClaim(
                     "has no audience in sasl.oauthbearer.expected.audience",
@@ -126,14 +127,32 @@ impl TokenKeys {
         Ok(Bearer { user: user.to_owned(), ends_s })
     }
 
+    /// Returns the expiry.
+    fn check_times(&self, claims: &Value, now_s: i64) -> Result<i64, BearerError> {
+        let ends_s = time_s(claims, "exp")?.ok_or_else(|| BearerError::MissingClaim("exp".to_owned()))?;
+        let (issued_s, starts_s) = (time_s(claims, "iat")?, time_s(claims, "nbf")?);
+        let problem = if ends_s <= now_s - self.skew_s {
+            "has expired"
+        } else if starts_s.is_some_and(|starts_s| starts_s > now_s + self.skew_s) {
+            "is not valid yet"
+        } else if issued_s.max(starts_s).is_some_and(|latest_s| latest_s > ends_s) {
+            "expires before its iat or nbf claim"
+        } else if issued_s.is_some_and(|issued_s| issued_s < 0) {
+            "has a negative iat claim"
+        } else {
+            return Ok(ends_s);
+        };
+        Err(BearerError::InvalidClaim(problem))
+    }
+
     fn verified_claims(&self, token: &str, levels_left: usize) -> Result<Value, BearerError> {
         use BearerError::Malformed;
         let parts =
             token.rsplit_once('.').and_then(|(signed, last)| Some((signed, signed.split_once('.')?, last)));
         let (signed, (header, payload), signature) = parts.ok_or(Malformed("expected three parts"))?;
         let decode = |part| from_base64url(part).ok_or(Malformed("invalid base64"));
-        let header: Header =
-            serde_json::from_slice(&decode(header)?).map_err(|_| Malformed("invalid header"))?;
+        let header = parse_object(&decode(header)?).and_then(|header| Header::deserialize(header).ok());
+        let header = header.ok_or(Malformed("invalid header"))?;
         if header.crit.iter().flatten().any(|name| name != "b64") || header.b64 == Some(Value::Bool(false)) {
             return Err(Malformed("unsupported critical header parameter"));
         }
@@ -150,7 +169,7 @@ impl TokenKeys {
                 BearerError::UnknownKey
             });
         }
-        if let Ok(claims @ Value::Object(_)) = serde_json::from_slice(&payload) {
+        if let Some(claims) = parse_object(&payload) {
             return Ok(claims);
         }
         let is_nested = header
@@ -158,7 +177,19 @@ impl TokenKeys {
             .is_some_and(|kind| ["jwt", "application/jwt"].contains(&kind.to_ascii_lowercase().as_str()));
         match std::str::from_utf8(&payload) {
             Ok(inner) if is_nested && levels_left > 1 => self.verified_claims(inner, levels_left - 1),
-            _ => Err(Malformed("the payload is not a JSON object")),
+            _ => Err(Malformed("the payload is not a JSON object with unique names")),
         }
+    }
+}
+
+/// An optional claim in seconds since the epoch. As in Kafka, it must be representable in milliseconds.
+fn time_s(claims: &Value, name: &str) -> Result<Option<i64>, BearerError> {
+    if claims[name].is_null() {
+        return Ok(None);
+    }
+    let time_s = claims[name].as_f64().ok_or_else(|| BearerError::MissingClaim(name.to_owned()))? as i64;
+    match time_s.checked_mul(1000) {
+        Some(_) => Ok(Some(time_s)),
+        None => Err(BearerError::InvalidClaim("has a time that is out of range")),
     }
 }

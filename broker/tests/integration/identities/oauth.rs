@@ -1,7 +1,10 @@
 //! OAUTHBEARER accepts the tokens that Kafka accepts. The expectations come from `tests/fixtures/Tokens.java`.
 
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use broker_config::Config;
-use broker_oauth::bearer::{BearerError, TokenKeys};
+use broker_oauth::bearer::{BearerError, ClaimRules, TokenKeys};
 use broker_oauth::jwk::{KeySet, SymmetricKeys};
 use protocol::sasl::bearer;
 use serde_json::Value;
@@ -82,8 +85,52 @@ fn symmetric_keys_of_a_published_key_set_are_not_used() {
 fn expiry_and_start_allow_for_the_clock_skew() {
     let validator = validator(SymmetricKeys::Use);
     let is_valid = |case: &str, now_s: i64| validator.check(&token(case), now_s).is_ok();
-    assert!(is_valid("exp 1000", 1030) && !is_valid("exp 1000", 1031));
+    assert!(is_valid("exp 1000", 1029) && !is_valid("exp 1000", 1030));
     assert!(is_valid("nbf 1000", 970) && !is_valid("nbf 1000", 969));
+}
+
+#[test]
+fn a_signed_token_with_ambiguous_or_inconsistent_claims_is_rejected() {
+    const SECRET: [u8; 32] = [7; 32];
+    const HEADER: &str = r#"{"alg":"HS256"}"#;
+    let keys = format!(r#"{{"keys":[{{"kty":"oct","k":"{}"}}]}}"#, URL_SAFE_NO_PAD.encode(SECRET));
+    let rules = ClaimRules { user_claim: "name".to_owned(), ..Config::default().claim_rules() };
+    let validator = TokenKeys::new(rules, KeySet::parse(keys.as_bytes(), SymmetricKeys::Use).unwrap());
+    let is_valid = |header: &str, claims: &str| {
+        let parts =
+            [header, &format!(r#"{{"name":"ann",{claims}}}"#)].map(|part| URL_SAFE_NO_PAD.encode(part));
+        let signed = parts.join(".");
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
+        validator.check(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)), 1000).is_ok()
+    };
+    for claims in [
+        r#""exp":2000,"iat":2000,"sub":"a","jti":"b","iss":"c","aud":["d"]"#,
+        r#""exp":2e3,"iat":null,"roles":[{"a":1.5,"b":true},{"a":-1,"name":null}]"#,
+    ] {
+        assert!(is_valid(HEADER, claims), "{claims}");
+    }
+    for claims in [
+        r#""exp":2000,"sub":"ann","sub":"admin""#,
+        r#""exp":2000,"n\u0061me":"admin""#,
+        r#""exp":1,"exp":2000"#,
+        r#""exp":2000,"roles":[{"a":1,"a":2}]"#,
+        r#""exp":2000,"iat":2001"#,
+        r#""exp":2000,"iat":"1000""#,
+        r#""exp":2000,"iat":-1"#,
+        r#""exp":1000,"nbf":1001"#,
+        r#""exp":1e300"#,
+        r#""exp":9223372036854775807"#,
+        r#""exp":2000,"nbf":-1e300"#,
+        r#""exp":2000,"sub":1"#,
+        r#""exp":2000,"jti":1"#,
+        r#""exp":2000,"iss":1"#,
+        r#""exp":2000,"aud":1"#,
+    ] {
+        assert!(!is_valid(HEADER, claims), "{claims}");
+    }
+    for header in [r#"{"alg":"HS256","typ":"JWT","typ":"x"}"#, r#"["HS256",null,null,null,null]"#] {
+        assert!(!is_valid(header, r#""exp":2000"#), "{header}");
+    }
 }
 
 #[test]
