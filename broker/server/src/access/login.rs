@@ -194,6 +194,17 @@ pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bo
     Ok(())
 }
 
+/// Whether a connection has logged in as a SCRAM user who no longer exists.
+pub(crate) fn is_of_deleted_user(shard: &Shard, connection: &Connection) -> bool {
+    let login = connection.login.borrow();
+    let (Some(session), Some(mechanism)) = (&login.session, login.mechanism) else { return false };
+    let has_configured_users =
+        !shard.live().listeners[usize::from(connection.listener.0)].sasl_jaas_config.0.is_empty();
+    let is_scram_user =
+        ScramMechanism::from_name(mechanism).is_some() || mechanism == plain::NAME && !has_configured_users;
+    is_scram_user && shard.image().security().credentials.of(session.principal.name()).next().is_none()
+}
+
 /// Whether the next frame is a message of the mechanism alone.
 pub fn awaits_raw_message(connection: &Connection) -> bool {
     connection.login.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)

@@ -78,6 +78,11 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
         ApiKey::IncrementalAlterConfigs => {
             per_resource!(IncrementalAlterConfigsRequest, incremental_alter_configs)
         }
+        ApiKey::CreateDelegationToken | ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken
+            if !tokens::is_allowed(call) =>
+        {
+            Ok(None)
+        }
         ApiKey::CreateDelegationToken if !may_create_token(call)? => Ok(None),
         ApiKey::CreateDelegationToken => whole!(CreateDelegationTokenRequest),
         ApiKey::RenewDelegationToken => whole!(RenewDelegationTokenRequest),

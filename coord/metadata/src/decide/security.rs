@@ -93,7 +93,8 @@ pub struct AlterCredential {
 /// An outcome for each user.
 pub type CredentialOutcomes = BTreeMap<String, Result<(), CoordError>>;
 
-/// Changes passwords; an outcome for each user, by name. Of a user all changes are made or none.
+/// Changes passwords; an outcome for each user, by name. Of a user all changes are made or none. A user who loses the last credential also
+/// loses the delegation tokens that they own or have requested.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION as long as some nodes could not read it.
@@ -106,11 +107,23 @@ pub fn alter_credentials(
         by_user.entry(change.user.clone()).or_default().push(change);
     }
     let mut records = Vec::new();
+    let mut deleted = BTreeSet::new();
     let outcomes = by_user.into_iter().map(|(user, changes)| {
+        let removes_all = changes.iter().all(|change| change.credential.is_none())
+            && changes.len() == image.security().credentials.of(&user).count();
         let outcome = records_of_user(image, changes).map(|of_user| records.extend(of_user));
+        if removes_all && outcome.is_ok() {
+            deleted.insert(user.clone());
+        }
         (user, outcome)
     });
     let reply = outcomes.collect();
+    let revoked = image.security().tokens.iter().filter(|token| {
+        [&token.owner, &token.requester].iter().any(|principal| deleted.contains(principal.name()))
+    });
+    records.extend(
+        revoked.map(|token| MetadataRecord::DelegationToken { token: token.clone(), is_removed: true }),
+    );
     Ok(Decision { records: opened(image, records)?, reply })
 }
 
@@ -194,7 +207,9 @@ pub fn alter_quotas(
 
 #[cfg(test)]
 mod tests {
-    use coord_base::security::{Operation, PatternType, Permission, ResourceType};
+    use coord_base::security::{
+        DelegationToken, Operation, PatternType, Permission, Principal, ResourceType,
+    };
     use coord_base::types::BrokerId;
 
     use super::*;
@@ -281,6 +296,39 @@ mod tests {
         let removed = alter_credentials(&image, vec![change("a", 1, None)]).unwrap();
         replay(&mut image, &removed.records);
         assert!(image.security().credentials.is_empty());
+    }
+
+    #[test]
+    fn tokens_end_with_the_last_credential_of_their_owner_or_requester() {
+        let mut image = MetadataImage::new();
+        for (owner, requester) in [("a", "a"), ("a", "b"), ("c", "b"), ("c", "c")] {
+            let token = DelegationToken {
+                id: format!("{owner}{requester}"),
+                owner: Principal::user(owner),
+                requester: Principal::user(requester),
+                renewers: vec![Principal::user("a")],
+                issued_ms: 0,
+                expires_ms: 1,
+                ends_ms: 1,
+            };
+            image.replay(&MetadataRecord::DelegationToken { token, is_removed: false }).unwrap();
+        }
+        let credential =
+            ScramCredential { salt: vec![1], iterations: 4096, keys: Mechanism::Sha256.keys(b"") };
+        let mut tokens_after = |changes: &[(&str, i8, bool)]| {
+            let changes = changes.iter().map(|&(user, mechanism, is_set)| AlterCredential {
+                user: user.into(),
+                mechanism,
+                credential: is_set.then(|| credential.clone()),
+            });
+            let altered = alter_credentials(&image, changes.collect()).unwrap();
+            replay(&mut image, &altered.records);
+            image.security().tokens.iter().map(|token| &*token.id).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(tokens_after(&[("a", 1, true), ("a", 2, true), ("b", 1, true)]), "aa ab cb cc");
+        assert_eq!(tokens_after(&[("b", 2, false), ("c", 1, false)]), "aa ab cb cc", "both fail");
+        assert_eq!(tokens_after(&[("a", 1, false), ("b", 1, false), ("b", 2, true)]), "aa ab cb cc");
+        assert_eq!(tokens_after(&[("a", 2, false), ("b", 2, false)]), "cc");
     }
 
     #[test]

@@ -8,12 +8,22 @@ use coord::security::Principal;
 use coord::security::principal::USER;
 use protocol::ErrorCode;
 
-use crate::access::tokens;
+use crate::access::{login, tokens};
 use crate::api::call::Call;
 
-/// The key by which tokens are made, if the client may have to do with them: it has said who it is, and not by a token.
+/// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a deleted user stays open, but must not
+/// obtain a new credential.
+pub fn is_allowed(call: &Call) -> bool {
+    call.session.may_have_tokens
+        && call
+            .connection
+            .as_ref()
+            .is_none_or(|connection| !login::is_of_deleted_user(&call.shard, connection))
+}
+
+/// The key by which tokens are made, if the client may manage them.
 pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
-    if !call.session.may_have_tokens {
+    if !is_allowed(call) {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
     call.shard.broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
