@@ -74,7 +74,7 @@ fn log_in(broker: &RunningBroker, mechanism: &'static str, password: &str) -> Op
     connect(broker, Credentials { mechanism, user, password, is_token: false, ..Credentials::default() })
 }
 
-fn sasl_address(broker: &RunningBroker) -> SocketAddr {
+pub fn sasl_address(broker: &RunningBroker) -> SocketAddr {
     let ready = std::fs::read_to_string(&broker.ready_file).expect("readable");
     let ready: serde_json::Value = serde_json::from_str(&ready).expect("JSON");
     ready["listeners"][1]["address"].as_str().expect("text").parse().expect("an address")

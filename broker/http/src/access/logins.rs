@@ -7,7 +7,7 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::mesh::Outside;
 use broker_runtime::{RecentMap, random_bits};
-use broker_server::access::http::{Policy, Proof, authenticate};
+use broker_server::access::http::{Policy, Proof, Verified, authenticate, has_expired};
 use broker_server::shard::Shard;
 use broker_server::shard::http::HttpLink;
 use coord::security::{Principal, ScramCredential};
@@ -32,7 +32,7 @@ const UNPOISONED: &str = "a panic ends the process";
 
 struct Login {
     principal: Principal,
-    /// The user's credentials at the time.
+    /// The user's credentials when the secret was checked.
     credentials: Vec<ScramCredential>,
     /// On the monotonic clock.
     expires_ms: i64,
@@ -134,13 +134,16 @@ impl Logins {
 
     /// The user of a request. It is anonymous if the listener has no authentication.
     pub async fn authenticate(&self, request: &Request, port: Port) -> Result<Caller, Response> {
-        let policy = self.policy().await;
+        let mut policy = self.policy().await;
         let principal = match &request.channel.certificate {
             None if policy.requires_certificate => {
                 return Err(unauthorized("a TLS client certificate is required"));
             }
-            _ if policy.requires_login => self.log_in(request, &policy).await?,
-            Some(der) => self.verify(der, Proof::Certificate(Arc::clone(der)), request, &policy).await?,
+            Some(der) if has_expired(der) => {
+                return Err(unauthorized("the TLS client certificate has expired"));
+            }
+            _ if policy.requires_login => self.log_in(request, &mut policy).await?,
+            Some(der) => self.verify(der, Proof::Certificate(Arc::clone(der)), request, &mut policy).await?,
             None => Principal::anonymous(),
         };
         Ok(Caller {
@@ -151,7 +154,7 @@ impl Logins {
         })
     }
 
-    async fn log_in(&self, request: &Request, policy: &Policy) -> Result<Principal, Response> {
+    async fn log_in(&self, request: &Request, policy: &mut Arc<Policy>) -> Result<Principal, Response> {
         if !Logins::is_private(policy, request) {
             let remedy = if self.link.tls().is_some() {
                 "use https://"
@@ -177,12 +180,13 @@ impl Logins {
         self.verify(authorization.as_bytes(), proof, request, policy).await
     }
 
+    /// A check may wait in a queue, so it replaces `policy` with the one that it used. Cached logins and sessions compare their credentials with that.
     async fn verify(
         &self,
         credential: &[u8],
         proof: Proof,
         request: &Request,
-        policy: &Policy,
+        policy: &mut Arc<Policy>,
     ) -> Result<Principal, Response> {
         // Each address is verified by itself, so that the audit log has it.
         let kind = if matches!(proof, Proof::Certificate(_)) { "certificate" } else { "header" };
@@ -195,8 +199,9 @@ impl Logins {
         let checked = self.shards.call(CONTROLLER_SHARD, move |shard| {
             authenticate(shard, proof, address).inspect(|_| drop(permit))
         });
-        let (principal, expires_ms) =
+        let Verified { principal, expires_ms, policy: current } =
             checked.await.ok_or_else(|| unauthorized("authentication failed: invalid credentials"))?;
+        *policy = current;
         let lifetime_ms = expires_ms
             .map_or(PASSWORD_MS, |at_ms| at_ms.saturating_sub(wall_clock_ms().0).clamp(0, TOKEN_MS));
         self.verified.set(&key, Some(Login::new(&principal, policy, lifetime_ms)));

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::settings::security::ClientAuth;
+use broker_runtime::clock::wall_clock_ms;
 use coord::metadata::SecurityImage;
 use coord::security::{Principal, Rules};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use kafka_tls::subject::Subject;
+use kafka_tls::subject::{Subject, ends_s};
 use protocol::sasl::{bearer, plain};
 
 use super::login;
@@ -98,7 +99,22 @@ pub enum Proof {
 }
 
 /// A principal, and when its proof expires in ms since the epoch.
-pub type Verified = (Principal, Option<i64>);
+type Proved = (Principal, Option<i64>);
+
+/// A successful login.
+pub struct Verified {
+    /// The user.
+    pub principal: Principal,
+    /// When the proof expires, in ms since the epoch.
+    pub expires_ms: Option<i64>,
+    /// Has the credentials that the proof matched.
+    pub policy: Arc<Policy>,
+}
+
+/// Whether a certificate in DER has expired. TLS does not check that for an open connection or a resumed session.
+pub fn has_expired(certificate: &[u8]) -> bool {
+    ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000)
+}
 
 /// Checks a proof, and writes the outcome to the audit log.
 pub fn authenticate(
@@ -119,7 +135,7 @@ pub fn authenticate(
             Ok((principal, expires_ms)) => {
                 broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "authenticated");
                 shard.metrics.logins.increment();
-                return Some((principal, expires_ms));
+                return Some(Verified { principal, expires_ms, policy: Arc::new(Policy::of(&shard)) });
             }
             Err(reason) => reason,
         };
@@ -134,7 +150,7 @@ pub fn authenticate(
     checked.boxed_local()
 }
 
-async fn check_password(shard: &Rc<Shard>, user: &str, password: &str) -> Result<Verified, String> {
+async fn check_password(shard: &Rc<Shard>, user: &str, password: &str) -> Result<Proved, String> {
     if user.contains('\0') {
         return Err("invalid user name".to_owned());
     }
@@ -145,13 +161,13 @@ async fn check_password(shard: &Rc<Shard>, user: &str, password: &str) -> Result
         if !(has_mechanism(shard, "SCRAM") || has_plain && configured.0.is_empty()) {
             return Err(format!("wrong password or unknown user {user:?}"));
         }
-        let decoy_key = login::decoy_key(shard).await;
-        login::plain_login(shard, message.as_bytes(), &decoy_key).await.map_err(|error| error.to_string())?;
+        let checked = login::plain_login(shard, shard.http.listener, message.as_bytes()).await;
+        checked.map_err(|error| error.to_string())?;
     }
     Ok((Principal::user(user), None))
 }
 
-async fn check_token(shard: &Shard, token: &str) -> Result<Verified, String> {
+async fn check_token(shard: &Shard, token: &str) -> Result<Proved, String> {
     if !has_mechanism(shard, bearer::NAME) {
         return Err("unknown token, and the listener does not have OAUTHBEARER".to_owned());
     }
@@ -159,7 +175,7 @@ async fn check_token(shard: &Shard, token: &str) -> Result<Verified, String> {
     Ok((Principal::user(&bearer.user), Some(bearer.ends_s.saturating_mul(1000))))
 }
 
-fn map_certificate(shard: &Shard, der: &[u8]) -> Result<Verified, String> {
+fn map_certificate(shard: &Shard, der: &[u8]) -> Result<Proved, String> {
     let subject = Subject::of(der);
     let principal = login::principal_of(&subject, &shard.live().subject_mapping);
     Ok((

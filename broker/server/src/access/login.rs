@@ -29,7 +29,7 @@ use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMecha
 use protocol::sasl::{bearer, is_same_secret, plain};
 use storage::clock::MonotonicMs;
 
-use super::{kerberos, tokens};
+use super::{kerberos, passwords, tokens};
 use crate::net::Connection;
 use crate::security::Session;
 use crate::security::login::{Exchange, Method, TokenInUse};
@@ -249,8 +249,7 @@ pub async fn step(
             configured_login(configured_users, message).map_err(|error| error.to_string())
         }
         Method::Plain => {
-            let decoy_key = decoy_key(shard).await;
-            plain_login(shard, message, &decoy_key).await.map_err(|error| error.to_string())
+            plain_login(shard, connection.listener.0.into(), message).await.map_err(|error| error.to_string())
         }
         Method::Bearer => bearer_login(shard, message).await.map(|bearer| {
             ends_ms = Some(bearer.ends_s.saturating_mul(1000));
@@ -333,35 +332,18 @@ pub(super) fn configured_login(users: &secrets::Users, message: &[u8]) -> Result
     }
 }
 
-/// The password is checked by what SCRAM has of it. That takes milliseconds, on purpose, so it is done beside the shards.
-pub(super) fn plain_login(
-    shard: &Shard,
+/// PLAIN with the cluster's SCRAM users, on the listener with this index.
+pub(super) async fn plain_login(
+    shard: &Rc<Shard>,
+    listener: usize,
     message: &[u8],
-    decoy_key: &[u8],
-) -> impl Future<Output = Result<Step, LoginError>> + use<> {
-    let begun = parse_plain(message).map(|login| {
-        let image = shard.image();
-        let known = image.security().credentials.of(login.user).next();
-        let known = known.map(|(mechanism, credential)| (mechanism, credential.clone()));
-        let (decoy_mechanism, decoy_iterations) =
-            Decoy::cost(&image.security().credentials, decoy_key, login.user);
-        let (user, password) = (login.user.to_owned(), login.password.to_owned());
-        let check = shard.background.run(move || {
-            // Hash for unknown users too, so that timing does not reveal them.
-            let Some((mechanism, ScramCredential { salt, iterations, keys })) = known else {
-                std::hint::black_box(decoy_mechanism.salt_password(&password, b"decoy", decoy_iterations));
-                return false;
-            };
-            keys.are_of(mechanism, &mechanism.salt_password(&password, &salt, iterations))
-        });
-        (user, check)
-    });
-    async move {
-        let (user, check) = begun?;
-        match check.await {
-            true => Ok(Step::Done { user, message: String::new() }),
-            false => Err(LoginError::WrongPassword { user }),
-        }
+) -> Result<Step, LoginError> {
+    let decoy_key = decoy_key(shard).await;
+    let login = parse_plain(message)?;
+    let user = login.user.to_owned();
+    match passwords::is_valid(shard, listener, login.user, login.password, &decoy_key).await {
+        true => Ok(Step::Done { user, message: String::new() }),
+        false => Err(LoginError::WrongPassword { user }),
     }
 }
 
@@ -418,7 +400,7 @@ fn named_token(
 
 /// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone node has no
 /// cluster secret and uses the random id of its data directory.
-pub(super) async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
+async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     if let Some(cluster) = &shard.broker.cluster {
         return cluster.secret.proof("scram decoy", &[]).to_vec();
     }
@@ -439,7 +421,8 @@ impl Surroundings for Users<'_> {
     }
 
     fn token(&self, id: &str) -> Option<ScramCredential> {
-        self.token.filter(|token| token.id == id).map(|token| token.credential.clone())
+        let current = self.image.tokens.get(id).filter(|token| !token.has_expired(wall_clock_ms().0));
+        current.and(self.token).filter(|token| token.id == id).map(|token| token.credential.clone())
     }
 
     fn nonce(&self) -> String {

@@ -1,6 +1,6 @@
 //! Access control on a running shard.
 //!
-//! - `login`: the SASL exchange, with `kerberos` and delegation `tokens`;
+//! - `login`: the SASL exchange, with `passwords`, `kerberos` and delegation `tokens`;
 //! - `discovery`: the active controller learns the authorizer settings of other nodes;
 //! - `reload`: picks up changed certificates and keys.
 
@@ -8,6 +8,7 @@ pub mod discovery;
 pub mod http;
 pub(crate) mod kerberos;
 pub mod login;
+mod passwords;
 pub mod reload;
 pub(crate) mod tokens;
 

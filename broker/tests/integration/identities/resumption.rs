@@ -40,12 +40,24 @@ pub fn client(
     Arc::new(builder.with_client_auth_cert(chain, key).expect("a matching key"))
 }
 
-/// The kind of handshake, if the broker responds to a request after it.
-pub fn handshake(client: &Arc<ClientConfig>, address: SocketAddr) -> Option<HandshakeKind> {
+fn connect(client: &Arc<ClientConfig>, address: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
     let socket = TcpStream::connect(address).expect("the broker listens");
     socket.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
     let session = ClientConnection::new(Arc::clone(client), "localhost".try_into().expect("a name"));
-    let mut stream = StreamOwned::new(session.expect("a session"), socket);
+    StreamOwned::new(session.expect("a session"), socket)
+}
+
+/// The status line of a request to the console, and the kind of handshake.
+fn console_login(client: &Arc<ClientConfig>, broker: &RunningBroker) -> (String, Option<HandshakeKind>) {
+    let (mut stream, mut status) = (connect(client, broker.admin), [0; 12]);
+    stream.write_all(b"GET /v1/session HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
+    stream.read_exact(&mut status).expect("a response");
+    (String::from_utf8_lossy(&status).into_owned(), stream.conn.handshake_kind())
+}
+
+/// The kind of handshake, if the broker responds to a request after it.
+pub fn handshake(client: &Arc<ClientConfig>, address: SocketAddr) -> Option<HandshakeKind> {
+    let mut stream = connect(client, address);
     let request = encode_request(1, Some("test"), &ApiVersionsRequest::default(), 0).expect("encodable");
     stream.write_all(&request.concat()).ok()?;
     stream.read_exact(&mut [0; 4]).ok()?;
@@ -89,6 +101,7 @@ fn start(dir: &Path, [first, second]: [&Authority; 2]) -> (RunningBroker, [Socke
         "listeners=A://127.0.0.1:0,B://127.0.0.1:0,SASL_SSL://127.0.0.1:0".to_owned(),
         "listener.security.protocol.map=A:SSL,B:SSL,SASL_SSL:SASL_SSL".to_owned(),
         format!("ssl.keystore.location={}", certificate(dir, "broker", first, 4000).display()),
+        "http_listener_name=A".to_owned(),
         "listener.name.a.ssl.client.auth=required".to_owned(),
         "listener.name.b.ssl.client.auth=required".to_owned(),
         format!("listener.name.a.ssl.truststore.location={}", file("a.pem", first.pem())),
@@ -145,10 +158,13 @@ fn sessions_are_not_resumed_after_the_crl_or_the_truststore_changes() {
 #[test]
 fn a_session_is_not_resumed_after_the_client_certificate_expires() {
     let (dir, first, second) = (folder(), authority("first"), authority("second"));
-    let (_broker, [a, ..]) = start(dir.path(), [&first, &second]);
+    let (broker, [a, ..]) = start(dir.path(), [&first, &second]);
     let identity = issue(&first, 1, OffsetDateTime::now_utc() + Duration::seconds(8));
     let clients: Vec<_> =
         ALL_VERSIONS.iter().map(|version| client(version, &first, Some(&identity))).collect();
     clients.iter().for_each(|client| assert_eq!(handshake(client, a), Some(Full)));
+    let browser = client(&rustls::version::TLS13, &first, Some(&identity));
+    assert_eq!(console_login(&browser, &broker), ("HTTP/1.1 200".to_owned(), Some(Full)));
     clients.iter().for_each(|client| wait_until(|| handshake(client, a).is_none()));
+    assert_eq!(console_login(&browser, &broker), ("HTTP/1.1 401".to_owned(), Some(Resumed)));
 }

@@ -41,10 +41,23 @@ impl Decoy {
         Decoy { salt: expand(random.as_bytes(), SALT_BYTES), iterations: ITERATIONS_MIN }
     }
 
-    /// The mechanism and iteration count that make a PLAIN login of an unknown user take as long as a real one.
-    pub fn cost(credentials: &Credentials, key: &[u8], user: &str) -> (Mechanism, u32) {
-        let first = credentials.of(model(credentials, key, user)).next();
-        first.map_or((Mechanism::Sha256, ITERATIONS_MIN), |(mechanism, like)| (mechanism, like.iterations))
+    /// The hashes that make a failed PLAIN login of an unknown user take as long as that of a real one, if the credentials
+    /// of `mechanisms` are checked. Each is a mechanism and an iteration count.
+    pub fn cost(
+        credentials: &Credentials,
+        key: &[u8],
+        user: &str,
+        mechanisms: &[Mechanism],
+    ) -> Vec<(Mechanism, u32)> {
+        let model = model(credentials, key, user);
+        let mut hashes: Vec<_> = mechanisms
+            .iter()
+            .filter_map(|&mechanism| Some((mechanism, credentials.get(model, mechanism)?.iterations)))
+            .collect();
+        if hashes.is_empty() {
+            hashes.extend(mechanisms.first().map(|&mechanism| (mechanism, ITERATIONS_MIN)));
+        }
+        hashes
     }
 }
 
@@ -132,7 +145,11 @@ mod tests {
                 assert!(text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()));
                 assert!((22..=25).contains(&text.len()) || (text.len() == 26 && text.starts_with('1')));
             }
-            assert_eq!(Decoy::cost(&credentials, b"key", &user), (Mechanism::Sha256, second.iterations));
+            for mechanisms in [&Mechanism::ALL[..], &[Mechanism::Sha512]] {
+                let expected: Vec<_> =
+                    mechanisms.iter().map(|&mechanism| (mechanism, second.iterations)).collect();
+                assert_eq!(Decoy::cost(&credentials, b"key", &user, mechanisms), expected);
+            }
         }
         assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
     }

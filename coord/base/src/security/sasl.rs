@@ -57,6 +57,8 @@ pub struct ScramExchange {
 #[derive(Debug)]
 struct Begun {
     user: String,
+    /// Whether `user` is the id of a delegation token.
+    is_token: bool,
     /// None if there is no such user: then the exchange takes its course all the same, and fails in the end.
     keys: Option<ServerKeys>,
     client_first_bare: String,
@@ -96,7 +98,15 @@ impl ScramExchange {
     pub fn step(&mut self, message: &[u8], surroundings: &impl Surroundings) -> Result<Step, LoginError> {
         match self.begun.take() {
             None => self.begin(message, surroundings).map(Step::Challenge),
-            Some(begun) => finish(self.mechanism, begun, message),
+            Some(mut begun) => {
+                // The client chooses when to send this message, so the credential may have changed since the first.
+                let current = match begun.is_token {
+                    true => surroundings.token(&begun.user),
+                    false => surroundings.credential(&begun.user, self.mechanism),
+                };
+                begun.keys.take_if(|keys| current.is_none_or(|current| current.keys != *keys));
+                finish(self.mechanism, begun, message)
+            }
         }
     }
 
@@ -121,6 +131,7 @@ impl ScramExchange {
         let server_first = scram::server_first(&nonce, &salt, iterations);
         self.begun = Some(Begun {
             user: first.user,
+            is_token: first.is_token,
             keys,
             client_first_bare: first.bare.to_owned(),
             server_first: server_first.clone(),

@@ -1,0 +1,75 @@
+//! Checks a cleartext password, from PLAIN or HTTP Basic, against a user's SCRAM credentials.
+//!
+//! A user has a credential for each SCRAM mechanism, and each can be changed or deleted by itself. A password is valid if SCRAM would accept it, so
+//! the credential of a disabled mechanism, which nobody maintains, grants nothing.
+
+use coord::security::ScramCredential;
+use coord::security::decoy::Decoy;
+use protocol::sasl::scram::Mechanism;
+
+use crate::shard::Shard;
+
+/// The SCRAM mechanisms of a listener, or else those of the node's other listeners.
+fn enabled_mechanisms(shard: &Shard, listener: usize) -> Vec<Mechanism> {
+    let live = shard.live();
+    let offers = |index: usize, mechanism: Mechanism| {
+        let protocol = shard.broker.listeners[index].protocol;
+        protocol.has_sasl() && live.listeners[index].offered_mechanisms(protocol).contains(&mechanism.name())
+    };
+    let of = |listeners: std::ops::Range<usize>| -> Vec<Mechanism> {
+        let is_offered = |mechanism: &Mechanism| listeners.clone().any(|index| offers(index, *mechanism));
+        Mechanism::ALL.into_iter().filter(is_offered).collect()
+    };
+    let own = of(listener..listener + 1);
+    if own.is_empty() { of(0..shard.broker.listeners.len()) } else { own }
+}
+
+fn credentials_of(shard: &Shard, user: &str, mechanisms: &[Mechanism]) -> Vec<(Mechanism, ScramCredential)> {
+    let image = shard.image();
+    let credentials = &image.security().credentials;
+    mechanisms
+        .iter()
+        .filter_map(|&mechanism| Some((mechanism, credentials.get(user, mechanism)?.clone())))
+        .collect()
+}
+
+/// Whether the password is valid on a listener at the moment when this returns. Hashing takes milliseconds, so it runs on a background thread.
+pub(super) async fn is_valid(
+    shard: &Shard,
+    listener: usize,
+    user: &str,
+    password: &str,
+    decoy_key: &[u8],
+) -> bool {
+    let enabled = enabled_mechanisms(shard, listener);
+    // Without SCRAM, nothing tells which of two different credentials is outdated.
+    let must_match_all = enabled.is_empty();
+    let mechanisms = if must_match_all { Mechanism::ALL.to_vec() } else { enabled };
+    loop {
+        let credentials = credentials_of(shard, user, &mechanisms);
+        let decoys = Decoy::cost(&shard.image().security().credentials, decoy_key, user, &mechanisms);
+        let (checked, password) = (credentials.clone(), password.to_owned());
+        let check = shard.background.run(move || {
+            // Hash for unknown users too, so that timing does not reveal them.
+            if checked.is_empty() {
+                for (mechanism, iterations) in decoys {
+                    std::hint::black_box(mechanism.salt_password(&password, b"decoy", iterations));
+                }
+                return false;
+            }
+            let mut matches =
+                checked.iter().map(|(mechanism, ScramCredential { salt, iterations, keys })| {
+                    keys.are_of(*mechanism, &mechanism.salt_password(&password, salt, *iterations))
+                });
+            match must_match_all {
+                true => matches.filter(|is_match| *is_match).count() == checked.len(),
+                false => matches.any(|is_match| is_match),
+            }
+        });
+        let is_match = check.await;
+        // The check may have waited behind many others.
+        if credentials == credentials_of(shard, user, &mechanisms) {
+            return is_match;
+        }
+    }
+}
