@@ -74,9 +74,9 @@ async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     OptionFuture::from(elected).await.transpose().map(drop)
 }
 
-/// A cluster without users gets those of the settings; how many.
+/// A cluster without users gets those of the settings, unless a restore is about to bring its own; how many.
 pub fn enter_first_users(image: &MetadataImage, users: Vec<UserLine>) -> Result<Decision<usize>, CoordError> {
-    if users.is_empty() || !image.security().credentials.is_empty() {
+    if users.is_empty() || !image.security().credentials.is_empty() || image.restoring().is_some() {
         return Ok(Decision::unchanged(0));
     }
     let changes = users.into_iter().map(|UserLine { user, mechanism, credential }| AlterCredential {

@@ -6,6 +6,7 @@ mod followers;
 mod ownership;
 mod retention;
 mod topics;
+mod users;
 
 use std::fs;
 use std::os::unix::fs::FileExt;

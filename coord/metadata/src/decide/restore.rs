@@ -9,6 +9,7 @@ use coord_base::types::BrokerId;
 use storage::remote::PointId;
 
 use super::partitions::{new_partitions, with_eligible_leaders};
+use super::security::{AlterCredential, alter_credentials};
 use super::{DecideContext, Decision};
 use crate::slots::SlotAssigner;
 use crate::{Backup, MetadataImage, MetadataRecord, PartitionImage, Restoring, TopicImage, placement};
@@ -51,11 +52,15 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
 }
 
 /// Begins to restore `point` of the backup with this id, which `owner` has claimed.
+///
+/// The cluster's users are deleted: they come from `bootstrap_users_file`, which may have users and passwords that the saved cluster had revoked. Only
+/// `requester` stays, so that the restore cannot lock out its operator.
 pub fn begin_restore(
     image: &MetadataImage,
     (id, owner): (u64, u64),
     point: PointId,
     next_producer_id: i64,
+    requester: Option<&str>,
     context: &mut DecideContext<'_>,
 ) -> Result<Decision<()>, CoordError> {
     check_restorable(image)?;
@@ -75,10 +80,20 @@ pub fn begin_restore(
             .iter()
             .filter_map(|name| Some(MetadataRecord::RemoveTopic { topic_id: image.topic(name)?.id })),
     );
+    let credentials = &image.security().credentials;
+    let deletions = credentials.users().filter(|user| Some(*user) != requester).flat_map(|user| {
+        credentials.of(user).map(move |(mechanism, _)| AlterCredential {
+            user: user.to_owned(),
+            mechanism: mechanism.wire(),
+            credential: None,
+        })
+    });
+    records.extend(alter_credentials(image, deletions.collect())?.records);
     Ok(Decision { records, reply: () })
 }
 
-/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its features and its passwords.
+/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its features and the passwords that
+/// [`begin_restore`] has left.
 pub fn restore_metadata(
     image: &MetadataImage,
     saved: Vec<MetadataRecord>,

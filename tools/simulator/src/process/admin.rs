@@ -79,6 +79,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
                 selector: backup::Selector { backup: None, cluster: None, time_ms, allows_partial: false },
                 is_forced: true,
                 enforces_acls: true,
+                requester: None,
                 validate_only: false,
             };
             backup::restore(Rc::clone(shard), options).await.map(drop).map_err(|_| ControllerError::Busy)

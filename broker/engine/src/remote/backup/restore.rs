@@ -36,6 +36,8 @@ pub struct RestoreOptions {
     pub is_forced: bool,
     /// Whether this cluster has an authorizer.
     pub enforces_acls: bool,
+    /// The user who runs the restore, and keeps the current password. None for a node or the admin token.
+    pub requester: Option<String>,
     /// Changes nothing.
     pub validate_only: bool,
 }
@@ -176,8 +178,24 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     }
     check_no_znodes(&host).await?;
     let (backup, next_producer_id) = (archive.id, image.next_producer_id());
-    submit(&host, move |image, context| begin_restore(image, (backup, owner), id, next_producer_id, context))
-        .await?;
+    let requester = options.requester.clone();
+    submit(&host, move |image, context| {
+        begin_restore(image, (backup, owner), id, next_producer_id, requester.as_deref(), context)
+    })
+    .await?;
+    if let Some(user) = &options.requester
+        && host
+            .image()
+            .security()
+            .credentials
+            .of(user)
+            .any(|(mechanism, kept)| image.security().credentials.get(user, mechanism) != Some(kept))
+    {
+        broker_log::warn!(
+            user = user.as_str(),
+            "the user who runs the restore keeps a credential that is not in the restore point"
+        );
+    }
     broker_log::info!(point = archive.point_name(&id), "restoring the cluster");
     Ok(plan(chosen, &point, &image))
 }

@@ -55,6 +55,7 @@ async fn respond(
         },
         is_forced: request.force,
         enforces_acls: call.shard.live().authorizer.is_some(),
+        requester: (!call.session.is_node).then(|| call.session.principal.name().to_owned()),
         validate_only: request.validate_only,
     };
     let plan =
