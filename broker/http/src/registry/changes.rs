@@ -26,8 +26,16 @@ impl Call<'_> {
         Ok(response)
     }
 
+    /// A deletion never follows an alias: whoever set the alias would choose what the caller deletes.
     pub(super) async fn delete(&self, subject: &str, version: Option<Selector>) -> Outcome {
         self.require(Operation::Delete, subject)?;
+        if self.admin.schemas.read(|state| state.resolve_alias(subject)) != subject {
+            return Err(Code::NotPermitted
+                .because(format!(
+                    "Subject '{subject}' is an alias. Delete its config to remove the alias, or delete the target by its own name."
+                ))
+                .into());
+        }
         let is_permanent = self.query.flag("permanent");
         // A retry must not delete the version before the latest too.
         let version = version.map(|selector| {
@@ -57,9 +65,19 @@ impl Call<'_> {
         }
     }
 
+    /// An alias redirects the validation and the registrations of other clients, so it needs the permissions to read and write its target.
+    fn require_alias(&self, scope: &str, alias: &str) -> Result<(), Response> {
+        let target = subject::qualify(alias, subject::context_of(scope));
+        self.require(Operation::Describe, &target)?;
+        self.require(Operation::Write, &target)
+    }
+
     /// Without a body, it deletes the config and returns it.
     pub(super) async fn set_config(&self, scope: &str, body: Option<&Value>) -> Outcome {
         self.require_settings(scope)?;
+        if let Some(alias) = body.and_then(|body| body["alias"].as_str()).filter(|alias| !alias.is_empty()) {
+            self.require_alias(scope, alias)?;
+        }
         self.write(&|state| match (body, state.own_config(scope)) {
             (Some(Value::Object(changes)), _) => {
                 Ok((changes.clone().into(), vec![state.update_config(scope, changes)?]))

@@ -140,9 +140,9 @@ async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value
             )
             .await
         }
-        ("DELETE", ["subjects", name]) => call.delete(&call.subject(name), None).await,
+        ("DELETE", ["subjects", name]) => call.delete(&call.qualify(name), None).await,
         ("DELETE", ["subjects", name, "versions", version]) => {
-            call.delete(&call.subject(name), Some(Selector::parse(version)?)).await
+            call.delete(&call.qualify(name), Some(Selector::parse(version)?)).await
         }
         ("DELETE", ["contexts", name]) => call.delete_context(&subject::context_prefix(name)).await,
         ("GET", ["config"] | ["config", _]) => call.config(&scope()),

@@ -212,8 +212,7 @@ fn access_to_one_topic_does_not_extend_to_other_schemas() {
     alice.expect(
         r#"
         PUT /mode/mine-value {"mode":"IMPORT"} => !40301
-        PUT /config/mine-key {"alias":"secret-value"} => {}
-        GET /subjects/mine-key/versions/1 => !40301
+        PUT /config/mine-key {"alias":"secret-value"} => !40301
     "#,
     );
     proxy.as_user("alice", PASSWORD).expect(
