@@ -21,6 +21,7 @@ const RECORDS_AT_ONCE: usize = 4096;
 struct Validator<'a> {
     store: &'a SchemaStore,
     check: &'a BatchCheck,
+    enforces_acls: bool,
     /// The syncs that a rejection still has to wait for.
     syncs: std::array::IntoIter<Freshness, 2>,
 }
@@ -34,6 +35,7 @@ pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailur
     let mut validator = Validator {
         store: &admin.schemas,
         check,
+        enforces_acls: admin.logins.policy().await.rules.is_some(),
         syncs: [Freshness::Current, Freshness::Proven].into_iter(),
     };
     let (mut records, mut record_errors) = (RecordIter::new(&batch, &payload).peekable(), Vec::new());
@@ -98,11 +100,31 @@ impl Validator<'_> {
         if !self.check.validation.checks_payload {
             return Ok(Vec::new());
         }
-        let outputs = self.store.run_each(Operation::Validate, &version, payloads).await?;
-        Ok(outputs
-            .into_iter()
-            .map(|output| Some(format!("it does not conform to schema {id}: {}", output.err()?)))
-            .collect())
+        let outputs = self.store.run_each(Operation::Validate, &version, payloads).await;
+        let is_visible = self.is_visible(&version);
+        let problem = |error: String| match is_visible {
+            true => format!("it does not conform to schema {id}: {error}"),
+            false => format!("it does not conform to schema {id}"),
+        };
+        let outputs = outputs.map_err(|error| self.redact(&version, error))?;
+        Ok(outputs.into_iter().map(|output| Some(problem(output.err()?.to_string()))).collect())
+    }
+
+    /// Whether every producer of the topic may read a schema. Aliases and name strategies also lead to subjects with other ACLs.
+    fn is_visible(&self, version: &Version) -> bool {
+        let is_own = |subject: &str| subject::topic_of(subject) == &*self.check.topic;
+        !self.enforces_acls
+            || self
+                .store
+                .read(|state| state.with_guid(version.guid).any(|same| state.is_used_by(same, &is_own)))
+    }
+
+    /// The error of a parser may quote the schema.
+    fn redact(&self, version: &Version, error: Error) -> Error {
+        match error.code.is_transient() || self.is_visible(version) {
+            true => error,
+            false => error.code.because(format!("schema {} cannot be applied", version.id)),
+        }
     }
 
     async fn live_version(
@@ -142,7 +164,8 @@ impl Validator<'_> {
             _ => {
                 let prefix =
                     if strategy == SubjectStrategy::Record { String::new() } else { format!("{topic}-") };
-                let names = self.store.inspect(&self.store.source(any)?, false).await?.record_names;
+                let inspected = async { self.store.inspect(&self.store.source(any)?, false).await };
+                let names = inspected.await.map_err(|error| self.redact(any, error))?.record_names;
                 (
                     names.iter().map(|name| format!("{prefix}{name}")).collect(),
                     format!("the subject {prefix}RECORD_NAME"),
