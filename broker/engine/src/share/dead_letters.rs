@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coord::config::group::dead_letter_owner::DeadLetterOwner;
 use coord::config::group::share::{DEAD_LETTERS_ENABLED, ShareConfig};
 use coord::config::is_true;
 use coord::group::share::state::Cause;
@@ -83,6 +84,7 @@ async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Resul
         archive_below(i64::MAX);
         return Ok(Progress::Archived);
     };
+    authorize(&**host, &config, queue.log.topic(), &name)?;
     host.prepare_dead_letter_topic(&name).await?;
     let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
     loop {
@@ -160,7 +162,22 @@ async fn read_letters<H: ShareHost>(
     })
 }
 
-/// The partition for the dead letters of `source`, and its largest batch. The broker writes without any client's permissions, so the topic must allow it.
+/// Checks that the client that named the dead-letter topic could copy the records itself.
+fn authorize(host: &impl ShareHost, config: &ShareConfig, source: &str, target: &str) -> Result<(), String> {
+    let image = host.image();
+    let (Some(owner), Some(rules)) = (&config.dead_letter_owner, host.acl_rules()) else { return Ok(()) };
+    let owner = DeadLetterOwner::parse(owner).ok_or("the stored owner of the dead letters is invalid")?;
+    let target_exists = image.topic(target).is_some();
+    match owner.missing_permission(&image.security().acls, &rules, source, target, target_exists) {
+        None => Ok(()),
+        Some((operation, topic)) => Err(format!(
+            "{}, who set the dead-letter topic, lacks the permission {operation} on topic {topic}",
+            owner.principal
+        )),
+    }
+}
+
+/// The partition for the dead letters of `source`, and its largest batch. The topic must have opted in.
 fn find_target(
     host: &impl ShareHost,
     name: &str,

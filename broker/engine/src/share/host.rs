@@ -1,8 +1,10 @@
 //! What share partitions need from their shard.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use broker_runtime::budget::Budget;
+use coord::security::Rules;
 
 use super::Queues;
 use crate::metadata::MetadataHost;
@@ -19,6 +21,9 @@ pub trait ShareHost: TransactionHost + MetadataHost {
     /// Runs a long computation off the shard.
     fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static)
     -> impl Future<Output = R>;
+
+    /// The authorizer's rules; none if ACLs are not enforced.
+    fn acl_rules(&self) -> Option<Arc<Rules>>;
 
     /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if they say so.
     fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> impl Future<Output = Result<(), String>>;

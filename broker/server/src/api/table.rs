@@ -95,7 +95,7 @@ served! {
     /// Of topics, brokers and groups.
     DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Group DescribeConfigs, Cluster DescribeConfigs];
     /// Replaces all configs of a resource; newer clients have IncrementalAlterConfigs.
-    AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
+    AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Topic Write, Group AlterConfigs, Group Read, Cluster AlterConfigs, Cluster Alter];
     /// Moves replicas between the directories of this broker (KIP-113).
     AlterReplicaLogDirs 1..=2 by cluster::alter_replica_log_dirs on Broker needs [Cluster Alter];
     /// Errors of the whole request from 3, the file system from 4, cordoning from 5.
@@ -117,7 +117,7 @@ served! {
     /// Preferred or unclean.
     ElectLeaders 0..=2 by topics::elect_leaders on ActiveController needs [Cluster Alter];
     /// Changes some configs of a resource.
-    IncrementalAlterConfigs 0..=1 by config::incremental_alter_configs on ActiveController needs [Topic AlterConfigs, Group AlterConfigs, Cluster AlterConfigs];
+    IncrementalAlterConfigs 0..=1 by config::incremental_alter_configs on ActiveController needs [Topic AlterConfigs, Topic Write, Group AlterConfigs, Group Read, Cluster AlterConfigs, Cluster Alter];
     /// The replication factor may change from 1.
     AlterPartitionReassignments 0..=1 by topics::alter_partition_reassignments on ActiveController needs [Cluster Alter];
     /// Those under way.

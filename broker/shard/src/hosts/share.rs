@@ -1,10 +1,12 @@
 //! A shard as the host of share partitions.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use broker_engine::share::{Queues, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
+use coord::security::Rules;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
@@ -24,6 +26,10 @@ impl ShareHost for Shard {
         job: impl FnOnce() -> R + Send + 'static,
     ) -> impl Future<Output = R> {
         self.background.run(job)
+    }
+
+    fn acl_rules(&self) -> Option<Arc<Rules>> {
+        self.live().authorizer.clone()
     }
 
     async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), String> {

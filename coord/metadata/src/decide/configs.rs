@@ -6,6 +6,7 @@ use coord_base::config::broker::{self, CORDONED_LOG_DIRS};
 use coord_base::config::client_metrics::client_metrics_config;
 use coord_base::config::definition::{ConfigDefinition, ConfigType, list_elements};
 use coord_base::config::format::fits_format_1;
+use coord_base::config::group::dead_letter_owner::DEAD_LETTER_OWNER;
 use coord_base::config::group::{self, GroupConfig};
 use coord_base::config::subscription::{SUBSCRIPTIONS_MAX, Subscription};
 use coord_base::config::{ConfigResourceType, topic_config, validate_topic_configs};
@@ -165,8 +166,11 @@ fn alter_one(
                 let text = "Default group resources are not allowed.";
                 return Err(CoordError::InvalidRequest(text.to_owned()));
             }
-            let configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
+            let mut configs = edited(kind, image.resource_configs(kind, name), &resource.edit)?;
+            // The request's handler sets the owner, which is not in the table of group configs.
+            let owner = configs.remove_entry(DEAD_LETTER_OWNER);
             group::validate(&configs, &rules.group)?;
+            configs.extend(owner);
             check_format(image, kind, &configs)?;
             Ok(resource_changes(image, kind, name, &configs))
         }

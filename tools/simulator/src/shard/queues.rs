@@ -1,11 +1,13 @@
 //! The shard as the host of share partitions.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::replication::Host;
 use broker_engine::share::{Queues, ShareHost};
 use broker_runtime::budget::Budget;
+use coord::security::Rules;
 
 use super::Shard;
 
@@ -54,6 +56,10 @@ impl ShareHost for Shard {
     }
 
     /// The admin client creates it.
+    fn acl_rules(&self) -> Option<Arc<Rules>> {
+        None
+    }
+
     async fn prepare_dead_letter_topic(self: &Rc<Self>, _: &str) -> Result<(), String> {
         Ok(())
     }

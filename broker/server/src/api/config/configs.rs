@@ -9,7 +9,7 @@ use coord::metadata::decide::{AlterConfigs, ConfigEdit};
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
-use super::loggers;
+use super::{dead_letters, loggers};
 use crate::api::call::Call;
 
 /// Why a resource was not changed; the text is for people.
@@ -30,7 +30,7 @@ pub(crate) async fn alter(
 ) -> Vec<Result<(), Refused>> {
     let mut outcomes = Vec::with_capacity(resources.len());
     let mut commands = Vec::with_capacity(resources.len());
-    for resource in resources {
+    for mut resource in resources {
         let right = Operation::AlterConfigs;
         if let Err(refused) = check_configs(call, right, resource.resource_type, &resource.resource_name) {
             outcomes.push(Some(Err((refused, refused.message().to_owned()))));
@@ -40,6 +40,13 @@ pub(crate) async fn alter(
             let node_id = call.received_by.0;
             let outcome = loggers::alter(&resource.resource_name, node_id, resource.edit, validate_only);
             outcomes.push(Some(outcome));
+            continue;
+        }
+        if resource.resource_type == ConfigResourceType::Group.wire()
+            && let Ok(edit) = &mut resource.edit
+            && let Err(refused) = dead_letters::authorize(call, &resource.resource_name, edit)
+        {
+            outcomes.push(Some(Err(refused)));
             continue;
         }
         match command(call, resource) {

@@ -1,7 +1,9 @@
-//! Requests that describe and alter configs. `configs` has what they share; `loggers` handles BROKER_LOGGER resources.
+//! Requests that describe and alter configs. `configs` has what they share; `loggers` handles BROKER_LOGGER resources;
+//! `dead_letters` authorizes the group configs that copy records.
 
 pub(crate) mod alter_configs;
 pub(crate) mod configs;
+mod dead_letters;
 pub(crate) mod describe_configs;
 pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;

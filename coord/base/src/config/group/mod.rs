@@ -1,10 +1,12 @@
 //! Configs of groups (KIP-848): what one group has different from the broker's own settings for all groups.
 //!
 //! - `coordinator`, [`bounded`]: the broker's `group.*` and `offsets.*` settings;
-//! - `overrides`, [`share`]: one group's values, typed.
+//! - `overrides`, [`share`]: one group's values, typed;
+//! - [`dead_letter_owner`]: whose permissions dead letters need.
 
 pub mod bounded;
 mod coordinator;
+pub mod dead_letter_owner;
 mod overrides;
 pub mod share;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::duration::duration_ms;
 
+use crate::config::group::dead_letter_owner::DEAD_LETTER_OWNER;
 use crate::config::group::{GroupConfig, GroupOverrides};
 use crate::config::is_true;
 use crate::{CoordError, names};
@@ -11,6 +12,10 @@ use crate::{CoordError, names};
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The group config that names the dead-letter topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The group config that puts keys and values into dead letters.
+pub const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
+/// The group config that turns old records into dead letters.
+pub const RECORD_TTL: &str = "share.record.ttl.ms";
 /// The topic config that allows dead letters.
 pub const DEAD_LETTERS_ENABLED: &str = "errors.deadletterqueue.group.enable";
 
@@ -63,6 +68,8 @@ pub struct ShareConfig {
     pub ttl_ms: i64,
     /// `errors.deadletterqueue.topic.name`
     pub dead_letter_topic: Option<String>,
+    /// The value of [`DEAD_LETTER_OWNER`].
+    pub dead_letter_owner: Option<String>,
     /// `errors.deadletterqueue.copy.record.enable`
     pub copies_records: bool,
 }
@@ -88,9 +95,10 @@ impl ShareConfig {
             backoff_ms: number("share.retry.backoff.ms"),
             backoff_max_ms: number("share.retry.backoff.max.ms"),
             delay_ms: number("share.delivery.delay.ms"),
-            ttl_ms: number("share.record.ttl.ms"),
+            ttl_ms: number(RECORD_TTL),
             dead_letter_topic: Some(text(DEAD_LETTER_TOPIC).to_owned()).filter(|name| !name.is_empty()),
-            copies_records: is_true(configs, "errors.deadletterqueue.copy.record.enable"),
+            dead_letter_owner: configs.get(DEAD_LETTER_OWNER).cloned(),
+            copies_records: is_true(configs, COPY_RECORDS),
         }
     }
 

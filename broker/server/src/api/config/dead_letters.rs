@@ -1,0 +1,89 @@
+//! Authorizes changes to where a share group's records are copied, and records the [owner](DeadLetterOwner) whose permissions each copy needs.
+
+use coord::config::group::dead_letter_owner::{DEAD_LETTER_OWNER, DeadLetterOwner};
+use coord::config::group::share::{COPY_RECORDS, DEAD_LETTER_TOPIC, RECORD_TTL};
+use coord::metadata::decide::{ConfigChange, ConfigEdit, ConfigOp};
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
+use storage::data_dir::FormatVersion;
+
+use super::configs::Refused;
+use crate::api::call::Call;
+
+/// Checks an edit of a group's configs. If it names a dead-letter topic, the owner changes in the same edit.
+pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Result<(), Refused> {
+    if new_value(edit, DEAD_LETTER_OWNER).is_some() {
+        return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
+    }
+    // Such a client could grant itself any permission.
+    let is_unrestricted = call.shows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    let owner = match new_value(edit, DEAD_LETTER_TOPIC) {
+        None if is_unrestricted => return Ok(()),
+        None => return check_scope(call, group, edit),
+        Some(topic) if topic.is_empty() || is_unrestricted => None,
+        Some(topic) => Some(new_owner(call, group, topic)?.to_string()),
+    };
+    let name = DEAD_LETTER_OWNER.to_owned();
+    match edit {
+        ConfigEdit::Replace(configs) => configs.extend(owner.map(|owner| (name, Some(owner)))),
+        ConfigEdit::Incremental(changes) => {
+            let op = if owner.is_some() { ConfigOp::Set } else { ConfigOp::Delete };
+            changes.push(ConfigChange { name, op, value: owner });
+        }
+    }
+    Ok(())
+}
+
+/// What an edit says about a config: empty if it deletes it, and none if it does not name it.
+fn new_value<'e>(edit: &'e ConfigEdit, name: &str) -> Option<&'e str> {
+    let value = match edit {
+        ConfigEdit::Replace(configs) => configs.iter().find(|(config, _)| config == name)?.1.as_deref(),
+        ConfigEdit::Incremental(changes) => {
+            let change = changes.iter().find(|change| change.name == name)?;
+            change.value.as_deref().filter(|_| change.op != ConfigOp::Delete)
+        }
+    };
+    Some(value.unwrap_or_default().trim())
+}
+
+/// The client as the owner. READ on the source topics is checked for each copy, because the group's topics can change.
+fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, Refused> {
+    for (operation, resource_type, name) in
+        [(Operation::Read, ResourceType::Group, group), (Operation::Write, ResourceType::Topic, topic)]
+    {
+        call.check(operation, resource_type, name).map_err(|code| {
+            (code, format!("Setting {DEAD_LETTER_TOPIC} needs the permission {operation} on {resource_type} {name:.300}."))
+        })?;
+    }
+    // Older nodes would ignore the owner.
+    if call.shard.image().format_version() < FormatVersion::V3 {
+        let text = format!(
+            "Until the upgrade is finalized, setting {DEAD_LETTER_TOPIC} needs the permission ALTER on the cluster."
+        );
+        return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, text));
+    }
+    Ok(DeadLetterOwner { principal: call.session.principal.clone(), host: call.session.client_address })
+}
+
+/// Only the owner may widen what is copied with its permissions.
+fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), Refused> {
+    let is_set = |name: &&str| new_value(edit, name).is_some_and(|value| !value.is_empty());
+    let (ConfigEdit::Incremental(_), Some(name)) =
+        (edit, [COPY_RECORDS, RECORD_TTL].into_iter().find(is_set))
+    else {
+        return Ok(());
+    };
+    let image = call.shard.image();
+    let configs = image.group_configs(group);
+    let owner = configs.get(DEAD_LETTER_OWNER).and_then(|owner| DeadLetterOwner::parse(owner));
+    if configs.get(DEAD_LETTER_TOPIC).is_none_or(|topic| topic.trim().is_empty())
+        || owner.is_some_and(|owner| owner.principal == call.session.principal)
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "Another user has set the dead-letter topic. To change {name}, set {DEAD_LETTER_TOPIC} in the same request."
+    );
+    Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, text))
+}

@@ -1,0 +1,109 @@
+//! The client on whose behalf a share group's dead letters are written.
+//!
+//! Dead letters copy records from whatever topics the group consumes, now or later. The client that names the dead-letter topic is therefore stored
+//! with the group's configs, and every copy needs its permissions.
+//!
+//! ```text
+//! owner := address | for the principal's name and each alias: " " | length in bytes | ":" | name
+//! ```
+
+use std::fmt;
+use std::net::IpAddr;
+
+use crate::security::acl::CLUSTER_NAME;
+use crate::security::{Acls, Asker, Operation, Principal, ResourceType, Rights, Rules};
+
+/// The group config that stores the owner, from format version 3. Clients can neither see nor set it. Without it, dead letters need no permissions.
+pub const DEAD_LETTER_OWNER: &str = "errors.deadletterqueue.owner";
+
+/// All that ACLs depend on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetterOwner {
+    /// The client's principal.
+    pub principal: Principal,
+    /// The client's address.
+    pub host: IpAddr,
+}
+
+impl fmt::Display for DeadLetterOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.host)?;
+        self.principal.names().try_for_each(|name| write!(f, " {}:{name}", name.len()))
+    }
+}
+
+impl DeadLetterOwner {
+    /// Reads the value of [`DEAD_LETTER_OWNER`].
+    pub fn parse(text: &str) -> Option<DeadLetterOwner> {
+        let (host, mut rest) = text.split_at(text.find(' ')?);
+        let mut names = Vec::new();
+        while !rest.is_empty() {
+            let (length, after) = rest.strip_prefix(' ')?.split_once(':')?;
+            let (name, after) = after.split_at_checked(length.parse().ok()?)?;
+            names.push(name);
+            rest = after;
+        }
+        Some(DeadLetterOwner { principal: Principal::user_with_aliases(names)?, host: host.parse().ok()? })
+    }
+
+    /// The permission and the topic that the owner lacks in order to copy records from `source` to `target` itself.
+    pub fn missing_permission<'t>(
+        &self,
+        acls: &Acls,
+        rules: &Rules,
+        source: &'t str,
+        target: &'t str,
+        target_exists: bool,
+    ) -> Option<(Operation, &'t str)> {
+        let rights = Rights { acls, rules, asker: Asker { principal: &self.principal, host: self.host } };
+        let needs_create =
+            !target_exists && !rights.include(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+        [(Operation::Read, source), (Operation::Write, target)]
+            .into_iter()
+            .chain(needs_create.then_some((Operation::Create, target)))
+            .find(|(operation, topic)| !rights.include(*operation, ResourceType::Topic, topic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::{AclBinding, PatternType, Permission};
+
+    fn owner(names: &[&str]) -> DeadLetterOwner {
+        let principal = Principal::user_with_aliases(names.iter().copied()).unwrap();
+        DeadLetterOwner { principal, host: "::1".parse().unwrap() }
+    }
+
+    #[test]
+    fn no_name_is_read_back_as_another() {
+        for names in [&["ann"][..], &["ann 5:admin"], &[" é\n "], &["CN=a\\=b", "CN=a=b"]] {
+            assert_eq!(DeadLetterOwner::parse(&owner(names).to_string()), Some(owner(names)));
+        }
+        for invalid in ["", "::1", "::1 4:ann", "::1 2:ann", "::1 1:é", "host 3:ann"] {
+            assert_eq!(DeadLetterOwner::parse(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_copy_needs_the_permissions_of_a_consumer_and_a_producer() {
+        let (mut acls, rules, ann) = (Acls::default(), Rules::default(), owner(&["ann"]));
+        for (operation, topic) in
+            [(Operation::Read, "t"), (Operation::Write, "dlq"), (Operation::Create, "dlq")]
+        {
+            let missing = |target_exists| ann.missing_permission(&acls, &rules, "t", "dlq", target_exists);
+            assert_eq!(missing(false), Some((operation, topic)));
+            assert_eq!(missing(true).is_none(), operation == Operation::Create);
+            acls.add(AclBinding {
+                resource_type: ResourceType::Topic,
+                resource_name: topic.to_owned(),
+                pattern_type: PatternType::Literal,
+                principal: "User:ann".to_owned(),
+                host: "::1".to_owned(),
+                operation,
+                permission: Permission::Allow,
+            });
+        }
+        assert_eq!(ann.missing_permission(&acls, &rules, "t", "dlq", false), None);
+    }
+}
