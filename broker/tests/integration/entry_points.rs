@@ -2,10 +2,13 @@
 //!
 //! A new entry point is a row of [`entry_points`], a new action a row of [`actions::ACTIONS`]. Whatever the entry point, the super user may do everything
 //! and nobody else may do anything. Each attempt is judged by its response and, where it changes the cluster, by its effect.
+//! [`credentials`] has the rows for changed and deleted credentials, and [`indirect`] those for aliases and dead letters.
 
 mod actions;
 mod clients;
+mod credentials;
 mod deployment;
+mod indirect;
 mod reserve;
 mod routes;
 
@@ -100,9 +103,13 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
 }
 
 fn grant(deployment: &Deployment, principal: &str, topic: &str) {
+    allow(deployment, principal, "ALL", "TOPIC", topic);
+}
+
+fn allow(deployment: &Deployment, principal: &str, operation: &str, resource_type: &str, name: &str) {
     let acl = json!({
-        "resource_type": "TOPIC", "resource_name": topic, "pattern_type": "LITERAL",
-        "principal": principal, "host": "*", "operation": "ALL", "permission": "ALLOW",
+        "resource_type": resource_type, "resource_name": name, "pattern_type": "LITERAL",
+        "principal": principal, "host": "*", "operation": operation, "permission": "ALLOW",
     });
     let (status, body) = post(deployment.observer(Node::SecuredBroker), "/v1/acls", &acl);
     assert!(status < 300, "{body}");

@@ -125,7 +125,7 @@ const CONSOLE: &str = r#"
 const ACL: &str = r#"{"resource_type":"TOPIC","resource_name":"secret","pattern_type":"LITERAL","principal":"User:bob","host":"*","operation":"READ","permission":"ALLOW"}"#;
 
 /// With the registry, the proxy and the console.
-fn start() -> (Deployment, [Service; 3]) {
+pub(super) fn start() -> (Deployment, [Service; 3]) {
     let deployment =
         Deployment::start_cluster_with(&[HTTP_PORTS[0], HTTP_PORTS[1], "http_listener_name=SASL_PLAINTEXT"]);
     deployment.create_topic(Node::SecuredBroker, "secret");
@@ -134,7 +134,7 @@ fn start() -> (Deployment, [Service; 3]) {
     (deployment, services)
 }
 
-fn operator(service: &Service) -> Service {
+pub(super) fn operator(service: &Service) -> Service {
     service.with(&format!("Authorization: Bearer {TOKEN}"))
 }
 
