@@ -26,7 +26,7 @@ pub async fn run(mut store: Store, mut jobs: Jobs) {
             Ok(None) => return,
             Err(_elapsed) => {}
         }
-        // Health checks share this thread.
+        // The console shares this thread.
         yield_now().await;
     }
 }

@@ -9,17 +9,19 @@ mod console;
 mod history;
 pub mod pages;
 
-use broker_http::http::{Reply, spawn};
-use broker_http::server::Setup;
+use broker_http::http::spawn;
+use broker_http::server::{AdminPort, Setup};
 use broker_server::client_metrics::{Jobs, Store};
 use futures::FutureExt;
 
 /// The port's background tasks and handler, for [`broker_http::server::start`].
-pub fn setup(client_metrics_jobs: Jobs) -> Setup {
-    Box::new(|admin| {
+pub fn setup(client_metrics_jobs: Jobs) -> AdminPort {
+    let probes: Setup = Box::new(|admin| Box::new(move |request| pages::probe(admin, request).boxed_local()));
+    let console: Setup = Box::new(|admin| {
         spawn(console::groups::lag::run_sampler(admin));
         spawn(history::keep(admin));
         spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
-        Box::new(move |request| pages::answer(admin, request).map(Reply::from).boxed_local())
-    })
+        Box::new(move |request| pages::answer(admin, request).boxed_local())
+    });
+    AdminPort { probes, console }
 }

@@ -17,8 +17,9 @@ use tokio::time::timeout;
 use crate::console;
 use broker_http::access::Port;
 use broker_http::files;
-use broker_http::guard::{check_host, is_known, missing_token};
-use broker_http::http::{Request, Response};
+use broker_http::guard::{admit_address, check_host, is_known, missing_token};
+use broker_http::http::{Reply, Request, Response};
+use broker_http::limits::{self, account};
 use broker_http::state::Admin;
 
 /// A shard that does not answer for so long is not well.
@@ -31,17 +32,47 @@ pub const BUILD: &str = if IS_DEVELOPMENT_BUILD { "development" } else { "releas
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// A larger snapshot of client metrics is streamed.
+const STREAM_BYTES_MIN: usize = 16 << 10;
+
 const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
 
-/// Answers one request.
-pub async fn answer(admin: &Admin, mut request: Request) -> Response {
-    // Health checks need neither TLS nor a token.
-    let is_open = request.path[0] == "health";
-    if admin.broker.config.admin_tls_required && !request.channel.is_encrypted && !is_open {
-        return Response::text(403, "this port requires TLS; use https://\n");
+fn wrong_method() -> Response {
+    Response::text(405, "method not allowed; use GET or HEAD\n")
+}
+
+fn not_found() -> Response {
+    Response::text(404, "not found; GET / lists the available routes\n")
+}
+
+fn unresponsive<E>(_: E) -> Response {
+    Response::text(503, "a shard is not responding\n")
+}
+
+/// Answers a request under `/health/`, which needs neither TLS nor a token.
+pub async fn probe(admin: &Admin, request: Request) -> Reply {
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    Reply::from(match path[..] {
+        _ if request.method != Method::GET => wrong_method(),
+        ["health", "live"] => timeout(PATIENCE, live(admin)).await.unwrap_or_else(unresponsive),
+        ["health", "ready"] if admin.is_ready() => {
+            timeout(PATIENCE, ready(admin)).await.unwrap_or_else(unresponsive)
+        }
+        ["health", "ready"] => not_ready(admin).await,
+        _ => not_found(),
+    })
+}
+
+/// Answers any request.
+pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
+    if request.path[0] == "health" {
+        return probe(admin, request).await;
+    }
+    if admin.broker.config.admin_tls_required && !request.channel.is_encrypted {
+        return Response::text(403, "this port requires TLS; use https://\n").into();
     }
     if let Some(file) = files::answer(admin, &request) {
-        return file;
+        return file.into();
     }
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
 
@@ -51,27 +82,21 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Response {
     {
         return console::answer(admin, &mut request).await;
     }
-    if !is_open && !is_known(admin, &request) {
-        return missing_token();
+    if !is_known(admin, &request) {
+        return missing_token().into();
     }
-    if let Err(refusal) = check_host(admin, &request) {
-        return refusal;
+    if let Err(refusal) = check_host(admin, &request).and_then(|()| admit_address(&request)) {
+        return refusal.into();
     }
-    if request.method != Method::GET {
-        return Response::text(405, "method not allowed; use GET or HEAD\n");
-    }
-    let answered = match path[..] {
-        [""] => return Response::text(200, INDEX),
-        ["metrics"] => timeout(PATIENCE, metrics(admin)).await,
-        ["metrics", "clients"] => return client_metrics(admin).await,
-        ["health", "live"] => timeout(PATIENCE, live(admin)).await,
-        ["health", "ready"] if admin.is_ready() => timeout(PATIENCE, ready(admin)).await,
-        ["health", "ready"] => return not_ready(admin).await,
-        ["v1", "node"] => return Response::json(&node(admin)),
-        ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await,
-        _ => return Response::text(404, "not found; GET / lists the available routes\n"),
-    };
-    answered.unwrap_or_else(|_| Response::text(503, "a shard is not responding\n"))
+    Reply::from(match path[..] {
+        _ if request.method != Method::GET => wrong_method(),
+        [""] => Response::text(200, INDEX),
+        ["metrics"] => timeout(PATIENCE, metrics(admin)).await.unwrap_or_else(unresponsive),
+        ["metrics", "clients"] => return client_metrics(admin).await.unwrap_or_else(Reply::from),
+        ["v1", "node"] => Response::json(&node(admin)),
+        ["v1", "shards"] => timeout(PATIENCE, shards(admin)).await.unwrap_or_else(unresponsive),
+        _ => not_found(),
+    })
 }
 
 async fn live(admin: &Admin) -> Response {
@@ -138,6 +163,18 @@ fn add_http_metrics(admin: &Admin, all: &mut Samples) {
             all.counter("broker_http_responses_total", "HTTP responses.", &labels, count.load(Relaxed));
         }
     }
+    for pool in limits::pools() {
+        let (usage, labels) = (pool.usage(), [("pool", pool.name)]);
+        let ratio = usage.used as f64 / usage.capacity as f64;
+        all.gauge(
+            "broker_http_pool_usage_ratio",
+            "Use of a resource that HTTP clients share, relative to its limit.",
+            &labels,
+            ratio,
+        );
+        let help = "HTTP requests and connections that were rejected or closed at a limit.";
+        all.counter("broker_http_rejections_total", help, &labels, usage.rejections);
+    }
     let (versions, bytes) = admin.schemas.read(|state| (state.version_count(), state.memory_bytes()));
     all.gauge(
         "broker_schema_versions",
@@ -161,11 +198,17 @@ fn add_http_metrics(admin: &Admin, all: &mut Samples) {
     );
 }
 
-async fn client_metrics(admin: &Admin) -> Response {
-    match admin.client_metrics.metrics_page().await {
-        Some(page) => Response::new(200, PROMETHEUS_TEXT, page),
-        None => Response::text(503, "client metrics are unavailable\n"),
+async fn client_metrics(admin: &Admin) -> Result<Reply, Response> {
+    let page = admin.client_metrics.metrics_page().await;
+    let page = page.ok_or_else(|| Response::text(503, "client metrics are unavailable\n"))?;
+    if page.memory_bytes() < STREAM_BYTES_MIN {
+        return Ok(Response::new(200, PROMETHEUS_TEXT, page.into_text().collect::<String>()).into());
     }
+    let memory = account::take(page.memory_bytes())?;
+    let text = page.into_text().inspect(move |_| {
+        let _held = &memory;
+    });
+    Ok(Reply::streamed(PROMETHEUS_TEXT, text))
 }
 
 /// A listener as the node's page and the ready file show it.

@@ -15,6 +15,7 @@ use hyper::{Method, header};
 
 use crate::access::{Caller, Port};
 use crate::http::{Request, Response};
+use crate::limits::{REQUESTS, Tenant, account};
 use crate::state::Admin;
 
 const FETCH_SITE: &str = "sec-fetch-site";
@@ -81,8 +82,28 @@ fn check_site(request: &Request) -> Result<(), Response> {
     }
 }
 
+/// Counts a request that has no user among those in progress on the admin port.
+pub fn admit_address(request: &Request) -> Result<(), Response> {
+    Ok(account::admit(&REQUESTS[Port::Admin as usize], Tenant::of_address(request.peer.ip()))?)
+}
+
+/// Counts the request among those in progress, and charges its resources to the caller.
+fn open_account(caller: Caller) -> Result<Caller, Response> {
+    let tenant = match caller.policy {
+        Some(_) => Tenant::of_user(&caller.session.principal, caller.session.client_address),
+        // Anonymous clients on the operator's host must not lock the operator out.
+        None => Tenant::named("operator"),
+    };
+    account::admit(&REQUESTS[caller.port as usize], tenant)?;
+    Ok(caller)
+}
+
 /// The caller of a request to the registry or the proxy.
 pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
+    open_account(identify(admin, request, port).await?)
+}
+
+async fn identify(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
     check_site(request)?;
     check_ready(admin)?;
     if has_admin_token(admin, request) {
@@ -120,6 +141,10 @@ pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Calle
 
 /// The caller of a request to the console.
 pub async fn admit_to_console(admin: &Admin, request: &Request) -> Result<Caller, Response> {
+    open_account(identify_in_console(admin, request).await?)
+}
+
+async fn identify_in_console(admin: &Admin, request: &Request) -> Result<Caller, Response> {
     let (has_header, has_certificate) =
         (request.headers.contains_key(header::AUTHORIZATION), request.channel.certificate.is_some());
     if (has_header || has_certificate)

@@ -5,14 +5,20 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream::LocalBoxStream;
+use futures::StreamExt;
+use futures::stream::{self, LocalBoxStream};
 use http_body_util::Full;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::body::{Body, BodyError};
+use crate::body::{self, Body, BodyError};
+use crate::limits::{self, Shortage, account};
+
+/// Each costs many times the bytes that the client sends for it.
+const PATH_SEGMENTS_MAX: usize = 32;
+const PARAMETERS_MAX: usize = 256;
 
 /// Runs a task on this port's thread. Boxing it spares the build a copy of the task machinery.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
@@ -33,6 +39,43 @@ pub struct Reply {
     /// The status and headers, and the body unless it is a stream.
     pub response: Response,
     pub(crate) stream: Option<LocalBoxStream<'static, Bytes>>,
+}
+
+impl Reply {
+    /// A body that is generated as the client reads it. Pieces of a few KiB need no charge.
+    pub fn streamed(content_type: &'static str, pieces: impl Iterator<Item = String> + 'static) -> Reply {
+        let mut pieces: Box<dyn Iterator<Item = String>> = Box::new(pieces.fuse());
+        let chunks = std::iter::from_fn(move || {
+            let mut chunk = pieces.next()?;
+            while chunk.len() < account::FREE_BYTES / 2
+                && let Some(piece) = pieces.next()
+            {
+                chunk += &piece;
+            }
+            Some(Bytes::from(chunk))
+        });
+        Reply {
+            response: Response::new(200, content_type, ""),
+            stream: Some(stream::iter(chunks).boxed_local()),
+        }
+    }
+
+    /// Reads a finite stream into the response.
+    pub(crate) async fn collect(self) -> Result<Response, Response> {
+        let Reply { response, stream: Some(mut stream) } = self else { return Ok(self.response) };
+        let mut body = Vec::new();
+        while let Some(chunk) = stream.next().await {
+            limits::check_item(body.len() + chunk.len())?;
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Response { body: body.into(), ..response })
+    }
+}
+
+impl From<Shortage> for Response {
+    fn from(shortage: Shortage) -> Response {
+        Response::error(shortage.status(), format!("cannot serve the request: {shortage}"))
+    }
 }
 
 impl From<Response> for Reply {
@@ -70,13 +113,20 @@ impl Request {
     /// Takes a request apart.
     ///
     /// # Errors
-    /// Its path is no text.
+    /// Its path is not text, or its URL has too many parts.
     pub fn new(
         request: hyper::Request<Body>,
         peer: SocketAddr,
         channel: Channel,
     ) -> Result<Request, Response> {
         let (head, body) = request.into_parts();
+        let query = head.uri.query().unwrap_or_default();
+        if head.uri.path().matches('/').count() > PATH_SEGMENTS_MAX
+            || query.matches('&').count() >= PARAMETERS_MAX
+        {
+            let limits = format!("{PATH_SEGMENTS_MAX} path segments or {PARAMETERS_MAX} query parameters");
+            return Err(Response::error(414, format!("the URL exceeds the limit of {limits}")));
+        }
         let parts = head.uri.path().trim_start_matches('/').split('/');
         let parts =
             parts.map(|part| Some(percent_encoding::percent_decode_str(part).decode_utf8().ok()?.into()));
@@ -86,7 +136,7 @@ impl Request {
             audit: Default::default(),
             method: if head.method == Method::HEAD { Method::GET } else { head.method },
             path,
-            query: Query::parse(head.uri.query().unwrap_or_default()),
+            query: Query::parse(query),
             headers: head.headers,
             peer,
             channel,
@@ -124,9 +174,7 @@ impl Request {
     /// # Errors
     /// It is too large, does not come, or is not what is expected.
     pub async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Response> {
-        let body = self.body.read_all().await?;
-        serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body))
-            .map_err(|error| Response::error(400, format!("invalid request body: {error}")))
+        Ok(body::parse_json(&self.body.read_all().await?)?)
     }
 
     /// Names what the request changes in the audit log.

@@ -4,15 +4,13 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_runtime::clock::monotonic_ms;
 use broker_runtime::{RecentMap, descriptors};
 use coord::security::rate::Rate;
-use futures::future::LocalBoxFuture;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, TryStreamExt};
 use http_body_util::{Either, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header;
@@ -20,21 +18,20 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access::Port;
-use crate::body::{self, Body};
-use crate::http::{Channel, Reply, Request, Response, spawn};
+use crate::dispatch::{self, Arrival, Handler, Job, Output};
+use crate::http::{Channel, Response, spawn};
+use crate::limits::connections::Connections;
+use crate::limits::{CONNECTIONS, PROBES, Tenant, account};
 use crate::state::Admin;
 
 const LOGGER: &str = "broker::admin::server";
 
-/// Further connections are closed at once.
-const CONNECTIONS_MAX: usize = 1000;
-const ADMIN_CONNECTIONS_MAX: usize = 256;
 /// A cursor or a token may be long.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// For a TLS handshake, the next request, and a response that the client does not read.
@@ -43,60 +40,77 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
 /// How long to wait when there is no file descriptor left for a new connection.
 const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
-const BODIES_BYTES_MAX: usize = 4 * body::BYTES_MAX;
+/// How long a client may go on sending a body that was rejected.
+const LINGER: Duration = Duration::from_secs(5);
 const TLS_HANDSHAKE: u8 = 22;
-
-pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
 
 trait Socket: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
-/// Each connection holds one reference.
+/// Runs a function when it is dropped, which also happens to an evicted connection.
+struct OnClose<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnClose<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
 pub struct Listener {
-    admin: &'static Admin,
-    port: Port,
-    handler: Handler,
-    bodies: Arc<Semaphore>,
+    pub admin: &'static Admin,
+    pub port: Port,
+    pub handler: Handler,
+    /// The thread that answers everything but health checks, which must not wait for other work.
+    pub console: Option<mpsc::UnboundedSender<Job>>,
 }
 
 impl Listener {
-    pub fn new(admin: &'static Admin, port: Port, handler: Handler) -> Rc<Listener> {
-        Rc::new(Listener { admin, port, handler, bodies: Semaphore::new(BODIES_BYTES_MAX).into() })
-    }
-
     pub async fn accept_all(self: Rc<Self>, socket: TcpListener) {
-        let (most, reserved) = match self.port {
-            Port::Admin => (ADMIN_CONNECTIONS_MAX, descriptors::ADMIN_RESERVED),
-            _ => (CONNECTIONS_MAX, 0),
-        };
-        let mut rates = RecentMap::default();
+        let (connections, mut rates) =
+            (Connections::new(&CONNECTIONS[self.port as usize]), RecentMap::default());
         loop {
             let Ok((stream, peer)) = socket.accept().await else {
                 tokio::time::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
                 continue;
             };
-            let (open, peer) =
-                (Rc::strong_count(&self) - 1, SocketAddr::new(peer.ip().to_canonical(), peer.port()));
-            if open >= most
-                || open >= reserved && descriptors::is_reserved(&stream)
-                || self.exceeds_rate(&mut rates, peer.ip()).await
-            {
+            let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+            if self.exceeds_rate(&mut rates, peer.ip()).await {
+                connections.count_rejection();
                 continue;
             }
             let per_ip = self.admin.link.per_ip.get().filter(|_| self.port != Port::Admin);
             if per_ip.is_some_and(|limits| !limits.admit(peer.ip())) {
+                connections.count_rejection();
+                continue;
+            }
+            let admitted = OnClose(move || per_ip.into_iter().for_each(|limits| limits.release(peer.ip())));
+            if !self.make_room(&connections, &stream) {
                 continue;
             }
             let listener = Rc::clone(&self);
-            spawn(async move {
+            spawn(connections.add(Tenant::of_address(peer.ip()), async move {
+                let _admitted = admitted;
                 if let Err(error) = listener.serve(stream, peer).await {
                     broker_log::debug!(%peer, %error, "HTTP connection failed");
                 }
-                if let Some(limits) = per_ip {
-                    limits.release(peer.ip());
-                }
-            });
+            }));
+            // The new connection must be read before a burst of others can evict it.
+            if connections.is_full() {
+                tokio::task::yield_now().await;
+            }
         }
+    }
+
+    /// Whether a new connection can stay. Only the admin port may use the reserved file descriptors.
+    fn make_room(&self, connections: &Connections, stream: &TcpStream) -> bool {
+        let is_reserved = descriptors::is_reserved(stream);
+        if is_reserved && self.port != Port::Admin {
+            connections.count_rejection();
+            return false;
+        }
+        let is_full =
+            connections.is_full() || is_reserved && connections.count() >= descriptors::ADMIN_RESERVED;
+        !is_full || connections.evict()
     }
 
     /// The quota `connection_creation_rate`. Health checks are exempt.
@@ -131,39 +145,56 @@ impl Listener {
         // The kernel ends the connection of a client that does not take what is sent to it.
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(idle_timeout));
         let _ = stream.set_nodelay(true);
-        let (socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
+        let (mut socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
         let service = service_fn(|request| {
-            self.answer(request, peer, &channel).map(|Reply { response, stream }| {
+            self.answer(request, peer, &channel).map(|(response, stream)| {
                 let mut response = response.into_hyper().map(Either::Left);
                 if let Some(stream) = stream {
                     response.headers_mut().remove(header::CONTENT_LENGTH);
-                    *response.body_mut() = Either::Right(StreamBody::new(
-                        stream.map(|data| Ok::<_, Infallible>(Frame::data(data))),
-                    ));
+                    *response.body_mut() = Either::Right(StreamBody::new(stream.map_ok(Frame::data)));
                 }
                 Ok::<_, Infallible>(response)
             })
         });
         let mut server = http1::Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(idle_timeout).max_buf_size(HEAD_BYTES_MAX);
-        server.serve_connection(TokioIo::new(socket), service).await.map_err(io::Error::other)
+        // Otherwise hyper may copy a response, which would end its charge.
+        server.writev(true);
+        server.serve_connection(TokioIo::new(&mut socket), service).await.map_err(io::Error::other)?;
+        tokio::time::timeout(LINGER, discard_input(socket)).await?
     }
 
-    async fn answer(&self, request: hyper::Request<Incoming>, peer: SocketAddr, channel: &Channel) -> Reply {
-        let request =
-            request.map(|stream| Body::Incoming { stream, budget: Arc::clone(&self.bodies), charge: None });
+    async fn answer(&self, request: hyper::Request<Incoming>, peer: SocketAddr, channel: &Channel) -> Output {
         let lacks_tls = self.port != Port::Admin && !channel.is_encrypted && self.admin.link.tls().is_some();
-        let mut reply = match Request::new(request, peer, channel.clone()) {
-            _ if lacks_tls => Response::coded(400, "this port requires TLS; use https://").into(),
-            Ok(request) => (self.handler)(request).await,
-            Err(refusal) => refusal.into(),
+        let is_probe = self.console.is_some() && request.uri().path().starts_with("/health/");
+        if is_probe {
+            account::protect(&PROBES);
+        }
+        let arrival = Arrival { port: self.port, request, peer, channel: channel.clone() };
+        let (mut response, stream) = match &self.console {
+            _ if lacks_tls => (Response::coded(400, "this port requires TLS; use https://"), None),
+            Some(console) if !is_probe => dispatch::forward(console, arrival).await,
+            _ => dispatch::answer(&self.handler, arrival).await,
         };
         // An unauthenticated client must not hold a connection for long.
-        if lacks_tls || reply.response.status == 401 && self.port != Port::Admin {
-            reply.response = reply.response.with(header::CONNECTION, "close");
+        if lacks_tls || response.status == 401 && self.port != Port::Admin {
+            response = response.with(header::CONNECTION, "close");
         }
-        let class = usize::from(reply.response.status / 100).clamp(2, 5) - 2;
+        let class = usize::from(response.status / 100).clamp(2, 5) - 2;
         self.admin.responses[self.port as usize][class].fetch_add(1, Ordering::Relaxed);
-        reply
+        (response, stream)
+    }
+}
+
+/// Reads until the client closes. Closing with unread input resets the connection, and a client that is still sending would miss the response.
+async fn discard_input(mut socket: Box<dyn Socket>) -> io::Result<()> {
+    let mut buffer = vec![0; 8 << 10];
+    loop {
+        let mut unread = ReadBuf::new(&mut buffer);
+        std::future::poll_fn(|context| std::pin::Pin::new(&mut socket).poll_read(context, &mut unread))
+            .await?;
+        if unread.filled().is_empty() {
+            return Ok(());
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! One thread for each HTTP port.
+//! One thread for each HTTP port, and one for the console, so that health checks do not wait for it.
 
 use std::net::TcpListener as StdListener;
 use std::rc::Rc;
@@ -7,13 +7,16 @@ use std::{io, thread};
 
 use broker_server::shard::http::RegistryJobs;
 use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use socket2::Socket;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
 use crate::access::Port;
-use crate::http::{Reply, spawn};
-use crate::listener::{Handler, Listener};
+use crate::dispatch::{self, Handler, Job};
+use crate::http::spawn;
+use crate::listener::Listener;
 use crate::proxy::Proxy;
 use crate::registry;
 use crate::state::Admin;
@@ -37,11 +40,19 @@ pub struct Sockets {
 /// Starts a thread's background tasks, and returns its handler.
 pub type Setup = Box<dyn FnOnce(&'static Admin) -> Handler + Send>;
 
+/// The handlers of the admin port.
+pub struct AdminPort {
+    /// For the paths under `/health/`.
+    pub probes: Setup,
+    /// For all other paths.
+    pub console: Setup,
+}
+
 /// Serves the sockets for the rest of the process's life.
 pub fn start(
     admin: Arc<Admin>,
     sockets: Sockets,
-    admin_port: Setup,
+    AdminPort { probes, console }: AdminPort,
     registry_jobs: RegistryJobs,
 ) -> io::Result<()> {
     let (admin, mut registry_jobs): (&'static Admin, _) = (Box::leak(Box::new(admin)), Some(registry_jobs));
@@ -50,46 +61,61 @@ pub fn start(
         let setup: Setup = Box::new(|admin| {
             spawn(registry::serve_shards(admin, jobs));
             spawn(registry::keep_current(admin));
-            Box::new(move |request| registry::answer(admin, request).map(Reply::from).boxed_local())
+            Box::new(move |request| registry::answer(admin, request).boxed_local())
         });
-        serve(admin, Port::Registry, socket, setup)?;
+        serve(admin, Port::Registry, socket, setup, None)?;
     }
     if let Some(socket) = sockets.proxy {
         let setup: Setup = Box::new(|admin| {
             let proxy = Rc::new(Proxy::new(admin));
             Box::new(move |request| crate::proxy::answer(Rc::clone(&proxy), request).boxed_local())
         });
-        serve(admin, Port::Proxy, socket, setup)?;
+        serve(admin, Port::Proxy, socket, setup, None)?;
     }
-    let setup: Setup = Box::new(|admin| {
+    let (jobs, received) = mpsc::unbounded_channel();
+    let run = move || {
         spawn(registry::serve_shards(admin, registry_jobs));
-        admin_port(admin)
-    });
-    serve(admin, Port::Admin, sockets.admin, setup)
+        dispatch::serve(console(admin), received).boxed_local()
+    };
+    start_thread(Port::Admin.client_id(), Box::new(run))?;
+    serve(admin, Port::Admin, sockets.admin, probes, Some(jobs))
 }
 
-fn serve(admin: &'static Admin, port: Port, socket: StdListener, setup: Setup) -> io::Result<()> {
+fn serve(
+    admin: &'static Admin,
+    port: Port,
+    socket: StdListener,
+    setup: Setup,
+    console: Option<mpsc::UnboundedSender<Job>>,
+) -> io::Result<()> {
     let socket = Socket::from(socket);
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
+    let run = async move || {
+        if port != Port::Admin {
+            broker_runtime::keep_small_blocks();
+        }
+        match TcpListener::from_std(socket.into()) {
+            Ok(socket) => {
+                Rc::new(Listener { admin, port, handler: setup(admin), console }).accept_all(socket).await
+            }
+            Err(error) => broker_log::error!(%error, "cannot start the HTTP server"),
+        }
+    };
+    start_thread(
+        if port == Port::Admin { "admin" } else { port.client_id() },
+        Box::new(move || async move { run().await }.boxed_local()),
+    )
+}
+
+fn start_thread(name: &str, task: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let run = move || {
         // SAFETY: a plain call; process 0 is the calling thread on Linux.
         if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } != 0 {
             broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of the HTTP thread");
         }
-        if port != Port::Admin {
-            broker_runtime::keep_small_blocks();
-        }
-        LocalSet::new().block_on(&runtime, async {
-            match TcpListener::from_std(socket.into()) {
-                Ok(socket) => Listener::new(admin, port, setup(admin)).accept_all(socket).await,
-                Err(error) => broker_log::error!(%error, "cannot start the HTTP server"),
-            }
-        });
+        LocalSet::new().block_on(&runtime, async { task().await });
     };
-    thread::Builder::new()
-        .name(if port == Port::Admin { "admin" } else { port.client_id() }.into())
-        .spawn(run)
-        .map(drop)
+    thread::Builder::new().name(name.into()).spawn(run).map(drop)
 }

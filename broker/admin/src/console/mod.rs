@@ -1,6 +1,6 @@
 //! The console's JSON API under `/v1/`, documented in `docs/http-api.md`. Handlers validate input, call the Kafka client and format its results.
 //!
-//! `list` does pagination, and each other module has the handlers of one resource.
+//! `list` does pagination, `permissions` authorizes requests, and each other module has the handlers of one resource.
 
 mod acls;
 mod client_metrics;
@@ -8,6 +8,7 @@ mod cluster;
 mod configs;
 pub(crate) mod groups;
 mod list;
+mod permissions;
 mod quorum;
 mod quotas;
 mod records;
@@ -18,25 +19,24 @@ mod transactions;
 mod users;
 mod znodes;
 
-use coord::security::Operation;
 use futures::FutureExt;
 use hyper::Method;
 
-use broker_http::http::{Request, Response};
+use broker_http::http::{Reply, Request, Response};
 use broker_http::kafka::Operator;
 use broker_http::state::Admin;
 use broker_http::{guard, registry};
 
 /// Answers a request for something below `/v1/`.
-pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
+pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
     if request.method == Method::GET && path == ["login"] {
-        return session::methods(admin, request).await;
+        return session::methods(admin, request).await.into();
     }
     let caller = match guard::admit_to_console(admin, request).await {
         Ok(caller) => caller,
-        Err(refusal) => return refusal,
+        Err(refusal) => return refusal.into(),
     };
     let is_change = match &path[..] {
         ["session"] => false,
@@ -44,27 +44,26 @@ pub async fn answer(admin: &Admin, request: &mut Request) -> Response {
         _ => request.method != Method::GET,
     };
     if is_change && let Err(refusal) = guard::check_change(admin, request) {
-        return refusal;
+        return refusal.into();
     }
     let log = is_change.then(|| caller.log_change(request));
-    let handler = route(Operator { admin, caller: &caller }, request, &path)
-        .map(|outcome| outcome.unwrap_or_else(|refusal| refusal).into());
-    let response = admin.throttles.run(&caller, handler.boxed_local()).await.response;
+    let handler = handle(Operator { admin, caller: &caller }, request, &path)
+        .map(|outcome| outcome.unwrap_or_else(Reply::from));
+    let reply = admin.throttles.run(&caller, handler.boxed_local()).await;
     if let Some(log) = log {
-        log.finish(&response);
+        log.finish(&reply.response);
     }
-    response
+    reply
 }
 
-/// Checks the routes whose data does not come from Kafka requests, which check for themselves.
-fn authorize(Operator { caller, .. }: Operator<'_>, method: &str, path: &[&str]) -> Result<(), Response> {
-    match (method, path) {
-        (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
-        ("GET", ["client-metrics", ..]) => caller.require_on_cluster(Operation::DescribeConfigs),
-        (_, ["client-metrics", ..]) => caller.require_on_cluster(Operation::AlterConfigs),
-        // Znodes have ACLs of their own, and a transaction that the caller cannot see would seem to hang.
-        (_, ["znodes"] | ["transactions", "hanging", ..]) => caller.require_super_user(),
-        _ => Ok(()),
+async fn handle(operator: Operator<'_>, request: &mut Request, path: &[&str]) -> Result<Reply, Response> {
+    confirm_access(operator, request).await?;
+    permissions::check(operator.caller, request, path)?;
+    match path {
+        ["registry", rest @ ..] => {
+            registry::boxed_route(operator.admin, operator.caller, request, rest).await
+        }
+        _ => route(operator, request, path).await.map(Reply::from),
     }
 }
 
@@ -87,18 +86,13 @@ async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(),
 }
 
 async fn route(operator: Operator<'_>, request: &mut Request, path: &[&str]) -> Result<Response, Response> {
-    confirm_access(operator, request).await?;
     let method = request.method.as_str().to_owned();
-    authorize(operator, &method, path)?;
     match (method.as_str(), path) {
         ("GET", ["session"]) => Ok(session::describe(operator)),
         ("POST", ["session"]) => session::open(operator, request),
         ("DELETE", ["session"]) => Ok(session::close(operator, request)),
         ("GET", ["permissions"]) => session::permissions(operator, request),
         ("GET", ["subjects"]) => subjects::list(operator, request).await,
-        (_, ["registry", rest @ ..]) => {
-            registry::boxed_route(operator.admin, operator.caller, request, rest).await
-        }
         ("GET", ["cluster"]) => cluster::overview(operator).await,
         ("GET", ["history"]) => cluster::history(operator, request).await,
         ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).await,

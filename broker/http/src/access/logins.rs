@@ -15,10 +15,10 @@ use futures::FutureExt;
 use hyper::header;
 use protocol::crypto::sha256;
 use protocol::sasl::scram::from_base64;
-use tokio::sync::Semaphore;
 
 use super::caller::{Caller, Port};
 use crate::http::{Request, Response};
+use crate::limits::{LOGINS, Tenant};
 
 const PASSWORD_MS: i64 = 3_600_000;
 /// How long a token outlives the removal of its signing key.
@@ -26,8 +26,6 @@ const TOKEN_MS: i64 = 60_000;
 const SESSION_MS: i64 = 12 * 3_600_000;
 /// A further session ends the user's oldest.
 const SESSIONS_PER_USER: usize = 100;
-/// Password guesses must not crowd out the logins of Kafka clients, which share their threads.
-const CHECKS_AT_ONCE: usize = 8;
 const UNPOISONED: &str = "a panic ends the process";
 
 struct Login {
@@ -81,7 +79,6 @@ pub struct Logins {
     verified: Cache,
     /// Tokens that stand in for the passwords of console users.
     sessions: Mutex<BTreeMap<[u8; 32], Login>>,
-    checks: Arc<Semaphore>,
 }
 
 fn random_token() -> String {
@@ -102,15 +99,7 @@ fn password(authorization: &str) -> Option<Proof> {
 impl Logins {
     pub(crate) fn new(shards: Outside<Shard>, link: Arc<HttpLink>) -> Logins {
         let (policy, verified, sessions) = Default::default();
-        Logins {
-            shards,
-            link,
-            policy,
-            secret: random_token(),
-            verified,
-            sessions,
-            checks: Semaphore::new(CHECKS_AT_ONCE).into(),
-        }
+        Logins { shards, link, policy, secret: random_token(), verified, sessions }
     }
 
     /// The current users, ACLs and quotas.
@@ -194,7 +183,9 @@ impl Logins {
         if let Some(principal) = self.verified.get(&key, policy) {
             return Ok(principal);
         }
-        let (permit, address) = (Arc::clone(&self.checks).acquire_owned().await, request.peer.ip());
+        let (user, address) =
+            (if let Proof::Password(user, _) = &proof { user } else { "" }, request.peer.ip());
+        let permit = LOGINS.wait(Tenant::of_login(address, user, &key), 1).await?;
         // The shard holds the permit, because the check continues if the client disconnects.
         let checked = self.shards.call(CONTROLLER_SHARD, move |shard| {
             authenticate(shard, proof, address).inspect(|_| drop(permit))

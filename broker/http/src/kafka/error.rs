@@ -1,10 +1,13 @@
 //! The HTTP status and JSON body for each client error.
 
+use coord::security::{Operation, ResourceType};
 use kafka_client::{ClientError, OFFSETS_TOPIC};
 use protocol::ErrorCode;
 use serde_json::json;
 
+use crate::access::Caller;
 use crate::http::Response;
+use crate::limits::Shortage;
 
 /// The response for a Kafka error code. Without a `message`, it uses the code's default message.
 fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
@@ -16,11 +19,39 @@ fn error_response(code: ErrorCode, message: Option<&str>) -> Response {
         | ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => 404,
         code if code.name().ends_with("AUTHORIZATION_FAILED") => 403,
         ErrorCode::THROTTLING_QUOTA_EXCEEDED => 429,
+        ErrorCode::RECORD_LIST_TOO_LARGE => 413,
         code if code.is_retriable() => 503,
         _ => 409,
     };
     let message = message.filter(|message| !message.is_empty()).unwrap_or(code.message());
     Response { status, ..Response::json(&json!({ "error": message, "code": code.name() })) }
+}
+
+/// The error for a Kafka response that does not fit into the memory budget.
+pub(super) fn no_memory(shortage: Shortage) -> ClientError {
+    let code = match shortage {
+        Shortage::Exhausted(_) => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+        Shortage::TooLarge { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
+    };
+    let message = Some(format!("cannot read the broker's response: {shortage}"));
+    ClientError::Refused { what: "reading a response".to_owned(), code, message }
+}
+
+/// Denies early what a Kafka request would be denied, with the same error code.
+pub fn require(
+    caller: &Caller,
+    operation: Operation,
+    resource_type: ResourceType,
+    name: &str,
+) -> Result<(), Response> {
+    let code = match (operation, resource_type) {
+        (Operation::Create, _) | (_, ResourceType::Topic) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        (_, ResourceType::Group) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        _ => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+    };
+    caller
+        .require(operation, resource_type, name)
+        .map_err(|denial| error_response(code, Some(&denial.message())))
 }
 
 /// Names `topic` if `error` says that it does not exist. Kafka's own message does not.
@@ -49,6 +80,10 @@ impl From<ClientError> for Response {
             ClientError::EmptyTransactionalId => Response::error(404, text),
             ClientError::GroupActive { .. } => {
                 Response::error(409, format!("{text}; stop the consumers first"))
+            }
+            // The request has a string or a list that the protocol cannot carry.
+            ClientError::Protocol { reason, .. } if reason.starts_with("cannot encode") => {
+                Response::error(400, reason)
             }
             error if error.is_retriable() => Response::error(503, text),
             _ => Response::error(500, text),

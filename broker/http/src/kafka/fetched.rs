@@ -9,8 +9,13 @@ use protocol::client::isolation::AbortedTransactions;
 use protocol::messages::fetch::PartitionData;
 use protocol::wire::Records;
 
+use super::error::no_memory;
 use super::transport::Client;
 use crate::access::{THROTTLE_WAIT_MAX, quota_exceeded};
+use crate::limits::{MEMORY, Share, Shortage, account};
+
+/// A full response and its copy.
+const RESERVED_BYTES: usize = 2 << 20;
 
 /// One partition of a fetch response.
 pub struct Fetched {
@@ -28,19 +33,23 @@ pub struct Fetched {
     pub aborted: AbortedTransactions,
     /// Record batches, as stored.
     pub batches: Vec<u8>,
+    /// The charge for them.
+    pub memory: Share,
 }
 
 impl Fetched {
-    fn new(partition: i32, data: &PartitionData<'_>) -> Fetched {
-        Fetched {
+    fn new(partition: i32, data: &PartitionData<'_>) -> Result<Fetched, Shortage> {
+        let batches = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
+        Ok(Fetched {
+            memory: account::take(batches.len())?,
             partition,
             error: ErrorCode(data.error_code),
             log_start_offset: data.log_start_offset,
             last_stable_offset: data.last_stable_offset,
             high_watermark: data.high_watermark,
             aborted: AbortedTransactions::of(data.aborted_transactions.as_deref()),
-            batches: data.records.as_ref().map(Records::contiguous).unwrap_or_default().to_vec(),
-        }
+            batches: batches.to_vec(),
+        })
     }
 }
 
@@ -61,12 +70,18 @@ pub async fn fetch(
         .collect();
     let (mut fetched, mut throttled) = (Vec::new(), Duration::ZERO);
     loop {
+        // A long poll returns recent batches, which the cache holds anyway.
+        let reserved = match max_wait_ms {
+            0 => Some(MEMORY.wait(account::tenant(), RESERVED_BYTES).await.map_err(no_memory)?),
+            _ => None,
+        };
         let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
             fetched.push(Fetched::new(partition.partition, data));
         };
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =
             client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
+        drop(reserved);
         // A throttled response has no partitions, which must not pass for the end of the log.
         if throttle_ms <= 0 || !fetched.is_empty() {
             break;
@@ -80,6 +95,7 @@ pub async fn fetch(
         }
         tokio::time::sleep(wait).await;
     }
+    let mut fetched = fetched.into_iter().collect::<Result<Vec<_>, _>>().map_err(no_memory)?;
     // A failed fetch does not tell on which side of the log its offset is.
     for data in fetched.iter_mut().filter(|data| data.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
         let mut leaders = PartitionsByBroker::default();

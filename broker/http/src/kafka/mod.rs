@@ -3,20 +3,22 @@
 //! - `operator`: the caller; `view`: the cluster metadata that it may see;
 //! - `transport`: carries the client's requests to nodes;
 //! - `routing`: takes leaders and replicas from this node's metadata image, so that pages need no Metadata requests;
-//! - `fetched`: fetches records; `positions`: where a reader continues;
+//! - `fetched`: fetches records; `payload`: decompresses them; `positions`: where a reader continues;
 //! - `error`: turns client errors into HTTP responses.
 
 mod error;
 mod fetched;
 mod operator;
+mod payload;
 mod positions;
 mod routing;
 mod transport;
 mod view;
 
-pub use error::topic_error;
+pub use error::{require, topic_error};
 pub use fetched::{Fetched, fetch};
 pub use operator::Operator;
+pub use payload::{Payload, PayloadError};
 pub use positions::Positions;
 pub use routing::{
     all_leaders, leader, leaders, leaders_in, partition_indexes, partitions_to_read, replicas,

@@ -17,13 +17,18 @@ use kafka_client::{ClientError, Config, Route, Stream, Target, Transport};
 use protocol::ApiKey;
 use protocol::wire::Few;
 
+use super::error::no_memory;
 use crate::access::Port;
 use crate::kafka::Operator;
+use crate::limits::{self, account};
 
 /// The timeout that is sent in requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional time to wait for a response, so that a node can report its own timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(5);
+
+/// A response, and what is decoded from it.
+const RESPONSE_COPIES: usize = 3;
 
 /// Versions are not negotiated. Every release that can be in the same cluster must support these.
 const VERSIONS: &[(ApiKey, i16)] = &[
@@ -193,8 +198,16 @@ impl Stream for NodeStream<'_> {
 
     async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
+        let is_fetch = request.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
         match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
-            Ok(Ok(segments)) => Ok(frame_body(&segments)),
+            Ok(Ok(segments)) => {
+                let bytes = limits::check_item(segments.iter().map(Bytes::len).sum()).map_err(no_memory)?;
+                // Readers fetch in a loop, and charge their batches themselves.
+                if !is_fetch && bytes > account::FREE_BYTES {
+                    account::charge(RESPONSE_COPIES * bytes).map_err(no_memory)?;
+                }
+                Ok(frame_body(&segments))
+            }
             // Every release rejects an unknown kind of request with these words.
             Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Refused {
                 what: self.peer(),

@@ -12,12 +12,12 @@ use schemas::registry::{Deleted, Selector, Version};
 use serde_json::json;
 
 use super::producer::{Delivery, NewRecord, Producer};
-use super::reader_slots::ReaderSlots;
 use crate::access::{Caller, Port};
 use crate::guard;
 use crate::http::{Query, Request, Response};
 use crate::kafka::Client;
 use crate::kafka::Operator;
+use crate::limits::{self, Share, account};
 use crate::registry::Call;
 use crate::schema_store::{self, Freshness};
 use crate::state::Admin;
@@ -30,13 +30,12 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The state of the proxy's thread.
 pub struct Proxy {
     pub(super) admin: &'static Admin,
-    pub(super) readers: ReaderSlots,
     producer: Rc<Producer>,
 }
 
 impl Proxy {
     pub fn new(admin: &'static Admin) -> Proxy {
-        Proxy { admin, readers: ReaderSlots::default(), producer: Rc::default() }
+        Proxy { admin, producer: Rc::default() }
     }
 }
 
@@ -62,8 +61,11 @@ pub fn check_count(records: usize) -> Result<(), Response> {
     }
 }
 
-pub fn parse_json(body: &[u8]) -> Result<Json, Response> {
-    Json::parse(body).map_err(|error| Response::error(400, error.to_string()))
+/// A body as JSON, and the charge for that.
+pub fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
+    let bytes = Some(limits::parsed_bytes(body)).filter(|bytes| *bytes > account::FREE_BYTES);
+    let memory = bytes.map(account::take).transpose()?;
+    Ok((Json::parse(body).map_err(|error| Response::error(400, error.to_string()))?, memory))
 }
 
 /// An optional integer member.
@@ -179,6 +181,7 @@ impl Context {
                 )
             };
             *slot = encoded.map_err(invalid)?;
+            account::charge(slot.len())?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Records over HTTP, documented in `docs/http-records.md`.
 //!
 //! - `producer`: batches records across requests; `context`: what handlers share;
-//! - `cursor`, `reader`: positions, and reading from them; `reader_slots`: the limit on readers;
+//! - `cursor`, `reader`: positions, and reading from them;
 //! - `plain_produce`, `plain_consume`: the plain form;
 //! - `v2`, `v3`, `metadata`: Confluent's forms;
 //! - `routes`: from a path to its handler.
@@ -13,7 +13,6 @@ mod plain_consume;
 mod plain_produce;
 mod producer;
 mod reader;
-mod reader_slots;
 mod routes;
 mod v2;
 mod v3;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use coord::security::Operation;
+use coord::security::{Operation, ResourceType};
 use futures::{StreamExt, stream};
 use hyper::header;
 use kafka_client::TopicPartition;
@@ -15,11 +15,13 @@ use super::context::{Context, parse_json};
 use super::cursor;
 use super::reader::{Reader, is_transient};
 use crate::http::{Reply, Request, Response};
+use crate::kafka;
 
 const PARAMETERS: [&str; 6] = ["from", "group", "partition", "limit", "wait", "decode"];
 const WAIT_SECONDS_MAX: f64 = 60.0;
 const EVENT_STREAM: &str = "text/event-stream";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// With more partitions, only the last event of a page has an id.
 const PARTITIONS_PER_ID_MAX: usize = 64;
 
@@ -36,13 +38,12 @@ pub async fn read(context: &Context, request: Request, name: &str) -> Result<Rep
     }
     let page = reader.next(Duration::from_secs_f64(seconds)).await?;
     reader.context.authenticate(&request).await?;
-    let records: Vec<String> = page.records.into_iter().map(|(.., json)| json).collect();
-    let body = format!(
-        "{{\"records\":[{}],\"cursor\":\"{}\",\"skipped\":{}}}\n",
-        records.join(","),
-        reader.cursor(),
-        page.skipped
-    );
+    let mut body = String::from(r#"{"records":["#);
+    body.reserve(page.records.iter().map(|(.., json)| json.len() + 1).sum::<usize>() + 256);
+    for (index, (.., json)) in page.records.into_iter().enumerate() {
+        body.extend([if index == 0 { "" } else { "," }, &json]);
+    }
+    body += &format!("],\"cursor\":\"{}\",\"skipped\":{}}}\n", reader.cursor(), page.skipped);
     Ok(Response::new(200, "application/json", body).into())
 }
 
@@ -87,7 +88,10 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
     let page = reader.next(HEARTBEAT_INTERVAL).await;
     reader.context.readmit(request).await?;
     let page = match page {
-        Err(error) if is_transient(&error) => return Ok(error_event(&error)),
+        Err(error) if is_transient(&error) => {
+            tokio::time::sleep(RETRY_BACKOFF).await;
+            return Ok(error_event(&error));
+        }
         page => page?,
     };
     // The cursor before the page's records, but after what it has skipped.
@@ -109,7 +113,8 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
 
 /// `POST /v1/groups/GROUP/offsets`: `{"topic": …, "cursor": …}`
 pub async fn commit(context: &Context, request: &mut Request, group: &str) -> Result<Response, Response> {
-    let body = parse_json(&request.body.read_all().await?)?;
+    kafka::require(&context.caller, Operation::Read, ResourceType::Group, group)?;
+    let (body, _memory) = parse_json(&request.body.read_all().await?)?;
     let text = |key: &str| {
         body.get(key)
             .and_then(Json::as_str)

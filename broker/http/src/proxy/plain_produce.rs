@@ -8,6 +8,7 @@ use super::context::{Context, RECORDS_MAX, SchemaChoice, check_count};
 use super::producer::{Delivery, NewRecord};
 use crate::body;
 use crate::http::{Query, Request, Response};
+use crate::limits::account;
 use crate::schema_store::Operation;
 
 const PARAMETERS: [&str; 8] =
@@ -27,6 +28,7 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
     if template.memory_bytes() * values.len() > body::BYTES_MAX {
         return Err(body::too_large().into());
     }
+    account::charge(template.memory_bytes() * values.len())?;
     let mut records: Vec<_> =
         values.into_iter().map(|value| NewRecord { value, ..template.clone() }).collect();
     for (part, parameter, message) in

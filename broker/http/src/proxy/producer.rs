@@ -20,12 +20,16 @@ use crate::access::Caller;
 use crate::http::{Response, spawn};
 use crate::kafka;
 use crate::kafka::Operator;
+use crate::limits::{Share, account};
 use crate::state::Admin;
 
 const BATCH_BYTES: usize = 256 << 10;
-const QUEUE_BYTES: usize = 64 << 20;
-/// What a producer is charged while it exists.
-const LANE_BYTES: usize = 2 << 10;
+/// Each takes about 2 KiB.
+const IDLE_LANES_MAX: usize = 8192;
+/// A record, and its batch.
+const COPIES: usize = 2;
+/// What a record's result takes while the response is built and sent.
+const RESULT_BYTES: usize = 512;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -39,9 +43,12 @@ pub struct NewRecord {
 }
 
 impl NewRecord {
+    pub const OVERHEAD_BYTES: usize = 256;
+
     pub fn memory_bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        256 + length(&self.key)
+        NewRecord::OVERHEAD_BYTES
+            + length(&self.key)
             + length(&self.value)
             + self.headers.iter().map(|(name, value)| 48 + name.len() + length(value)).sum::<usize>()
     }
@@ -54,6 +61,8 @@ struct Pending {
     record: NewRecord,
     deadline: Instant,
     result: oneshot::Sender<Delivery>,
+    /// The charge for all records of the request, which are produced even if its client disconnects.
+    _memory: Rc<Share>,
 }
 
 /// All that ACLs depend on, and the partition.
@@ -68,7 +77,6 @@ struct Lane {
 #[derive(Default)]
 pub struct Producer {
     lanes: RefCell<HashMap<LaneKey, Rc<Lane>>>,
-    memory_bytes: Cell<usize>,
     requests: Cell<usize>,
 }
 
@@ -90,10 +98,8 @@ impl Producer {
         records: Vec<NewRecord>,
     ) -> Result<Vec<Delivery>, Response> {
         let bytes: usize = records.iter().map(NewRecord::memory_bytes).sum();
-        if self.memory_bytes.get() + bytes > QUEUE_BYTES {
-            return Err(Response::error(429, "too many records are waiting to be produced; retry later"));
-        }
-        self.memory_bytes.update(|total| total + bytes);
+        let memory = Rc::new(account::transfer(COPIES * bytes)?);
+        account::charge(RESULT_BYTES * records.len())?;
         let (count, deadline) = (topic.partitions.len() as u32, Instant::now() + DELIVERY_TIMEOUT);
         let turn = self.requests.replace(self.requests.get().wrapping_add(1));
         let keyless =
@@ -105,7 +111,6 @@ impl Producer {
                 (record.partition.unwrap_or_else(by_key), oneshot::channel());
             receivers.push(receiver);
             if let Err(error) = check_partition(topic, partition) {
-                self.memory_bytes.update(|total| total - record.memory_bytes());
                 drop(result.send(Err(error)));
                 continue;
             }
@@ -114,7 +119,12 @@ impl Producer {
                 lane.caller.replace(caller.clone());
                 lane.wake.notify_one();
             }
-            lane.queue.borrow_mut().push_back(Pending { record, deadline, result });
+            lane.queue.borrow_mut().push_back(Pending {
+                record,
+                deadline,
+                result,
+                _memory: Rc::clone(&memory),
+            });
         }
         let mut deliveries = Vec::new();
         for receiver in receivers {
@@ -153,7 +163,6 @@ impl Producer {
     }
 
     async fn run(self: Rc<Self>, key: LaneKey, lane: Rc<Lane>, mut sender: Sender) {
-        self.memory_bytes.update(|total| total + LANE_BYTES);
         loop {
             let mut bytes = 0;
             let next = || {
@@ -165,7 +174,7 @@ impl Producer {
             let (batch, caller): (Vec<Pending>, _) =
                 (std::iter::from_fn(next).collect(), lane.caller.borrow().clone());
             if batch.is_empty() {
-                let is_crowded = self.lanes.borrow().len() * LANE_BYTES > QUEUE_BYTES / 2;
+                let is_crowded = self.lanes.borrow().len() > IDLE_LANES_MAX;
                 if is_crowded
                     || tokio::time::timeout(IDLE_TIMEOUT, lane.wake.notified()).await.is_err()
                         && lane.queue.borrow().is_empty()
@@ -175,9 +184,7 @@ impl Producer {
                 continue;
             }
             Box::pin(sender.deliver(&caller, batch)).await;
-            self.memory_bytes.update(|total| total - bytes);
         }
-        self.memory_bytes.update(|total| total - LANE_BYTES);
         self.lanes.borrow_mut().remove(&key);
     }
 }

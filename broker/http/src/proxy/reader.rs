@@ -5,7 +5,6 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use broker_engine::data::append::DECOMPRESSED_BATCH_MAX;
 use coord::metadata::TopicImage;
 use coord::security::Operation;
 use futures::StreamExt;
@@ -13,16 +12,16 @@ use futures::stream::FuturesUnordered;
 use kafka_client::{ClientError, OffsetSpec, RETRY_BACKOFF};
 use protocol::ErrorCode;
 use protocol::client::isolation::READ_COMMITTED;
-use protocol::records::{BatchError, Part, Record, RecordIter, SchemaId, decompress, iter_batches};
+use protocol::records::{BatchError, Part, Record, RecordIter, SchemaId, iter_batches};
 use protocol::sasl::scram::to_base64;
 use schemas::json::quoted;
 
 use super::context::{Context, RECORDS_MAX};
 use super::cursor::{self, Offsets};
-use super::reader_slots::Slot;
 use crate::access::quota_exceeded;
 use crate::http::{Query, Response};
-use crate::kafka::{self, Fetched};
+use crate::kafka::{self, Fetched, Payload, PayloadError};
+use crate::limits::{self, READERS, Share, Shortage, account};
 use crate::schema_store::Decoded;
 
 const DEFAULT_LIMIT: usize = 500;
@@ -51,6 +50,15 @@ pub struct Page {
 }
 
 impl Page {
+    /// Ends the page before a record that there is no memory for. Only an empty page fails, so that the records before it can be read.
+    fn end_before(&mut self, position: std::fmt::Arguments<'_>, shortage: Shortage) -> Result<(), Response> {
+        self.is_behind = true;
+        match self.records.is_empty() {
+            true => Err(Response::error(shortage.status(), format!("cannot read {position}: {shortage}"))),
+            false => Ok(()),
+        }
+    }
+
     /// A permanent error takes precedence.
     fn fail(&mut self, error: Response) {
         self.error = self.error.take().filter(|earlier| !is_transient(earlier)).or(Some(error));
@@ -63,7 +71,7 @@ pub struct Reader {
     pub offsets: Offsets,
     query: Query,
     limit: usize,
-    _slot: Slot,
+    _slot: Share,
 }
 
 impl Reader {
@@ -75,12 +83,7 @@ impl Reader {
         resumed: Option<&str>,
     ) -> Result<Reader, Response> {
         let topic = context.topic(Operation::Read, name).await?;
-        let user = context
-            .caller
-            .policy
-            .as_ref()
-            .filter(|policy| policy.requires_login || policy.requires_certificate);
-        let slot = context.proxy.readers.take(user.map(|_| context.caller.session.principal.to_string()))?;
+        let slot = READERS.take(account::tenant(), 1)?;
         let (mut offsets, spec) = match resumed.or(query.get("from")).unwrap_or("earliest") {
             "earliest" => (Offsets::new(), OffsetSpec::Earliest),
             "latest" => (Offsets::new(), OffsetSpec::LatestCommitted),
@@ -249,7 +252,17 @@ impl Reader {
                 break;
             }
             if !data.aborted.has(&batch) && !batch.is_control() {
-                let (payload, from) = (decompress(&batch, DECOMPRESSED_BATCH_MAX).map_err(corrupt)?, *next);
+                let (payload, from) = match Payload::of(&batch) {
+                    Ok(payload) => (payload, *next),
+                    Err(PayloadError::Corrupt(error)) => return Err(corrupt(error)),
+                    Err(PayloadError::Memory(shortage)) => {
+                        let (first, last) = (batch.base_offset(), batch.next_offset() - 1);
+                        return page.end_before(
+                            format_args!("offsets {first} to {last} of {name}-{partition}"),
+                            shortage,
+                        );
+                    }
+                };
                 let mut unread = RecordIter::new(&batch, &payload)
                     .filter(|it| !it.as_ref().is_ok_and(|record| record.offset < from))
                     .peekable();
@@ -264,6 +277,14 @@ impl Reader {
                     false => vec![[None, None]; records.len()],
                 };
                 for (record, decoded) in records.iter().zip(decoded) {
+                    if let Err(shortage) =
+                        limits::check_item(json_bytes(record, &decoded)).and_then(account::charge)
+                    {
+                        return page.end_before(
+                            format_args!("offset {} of {name}-{partition}", record.offset),
+                            shortage,
+                        );
+                    }
                     let json = record_json(partition, record, decoded)?;
                     (page.bytes, *next) = (page.bytes + json.len().max(record.size), record.offset + 1);
                     page.records.push((partition, record.offset, json));
@@ -289,6 +310,18 @@ fn member(name: &str, bytes: Option<&[u8]>) -> String {
     }
 }
 
+/// An upper bound on the size of [`record_json`].
+fn json_bytes(record: &Record<'_>, decoded: &[Option<Decoded>; 2]) -> usize {
+    let size = |bytes: Option<&[u8]>| bytes.map_or(0, limits::json_bytes);
+    let part = |(part, decoded): (Part, &Option<Decoded>)| match decoded.as_ref().map(|it| &it.json) {
+        Some(Ok(text)) => text.len(),
+        Some(Err(error)) => size(part.of(record)) + size(Some(error.message.as_bytes())),
+        None => size(part.of(record)),
+    };
+    let headers = record.headers.clone().map(|header| 40 + size(Some(header.key)) + size(header.value));
+    256 + Part::BOTH.into_iter().zip(decoded).map(part).sum::<usize>() + headers.sum::<usize>()
+}
+
 fn record_json(
     partition: i32,
     record: &Record<'_>,
@@ -310,9 +343,10 @@ fn record_json(
             Some((_, Err(error))) => write!(json, r#"{},"{name}_error":{},"#, raw(), quoted(&error.message)),
         };
     }
-    let headers = record
-        .headers
-        .clone()
-        .map(|header| format!("{{{},{}}}", member("name", Some(header.key)), member("value", header.value)));
-    Ok(format!(r#"{json}"headers":[{}]}}"#, headers.collect::<Vec<_>>().join(",")))
+    json += r#""headers":["#;
+    for (index, header) in record.headers.clone().enumerate() {
+        let (comma, name) = (if index == 0 { "" } else { "," }, member("name", Some(header.key)));
+        let _ = write!(json, "{comma}{{{name},{}}}", member("value", header.value));
+    }
+    Ok(json + "]}")
 }

@@ -7,7 +7,10 @@ use serde_json::{Value, json};
 use super::context::{Context, SchemaChoice, base64, check_count, integer, parse_json};
 use super::producer::NewRecord;
 use crate::http::{Request, Response};
+use crate::limits::account;
 use crate::schema_store::Operation;
+
+const SCHEMA_FIELDS: [&str; 4] = ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
 
 /// `POST /topics/TOPIC[/partitions/PARTITION]`
 pub async fn produce(
@@ -35,8 +38,10 @@ pub async fn produce(
     };
     let topic = context.writable_topic(name).await?;
     super::producer::check_partition(&topic, partition.unwrap_or(0))?;
-    let mut body = parse_json(&request.body.read_all().await?)?;
+    let (mut body, parsed) = parse_json(&request.body.read_all().await?)?;
     let mut records = take_records(&mut body, is_binary, partition)?;
+    drop(parsed);
+    account::charge(records.len() * NewRecord::OVERHEAD_BYTES)?;
     let mut response = json!({ "key_schema_id": null, "value_schema_id": null });
     for (part, schema_type) in Part::BOTH.into_iter().filter_map(|part| Some((part, schema_type?))) {
         let (text_key, id_key) = (format!("{}_schema", part.name()), format!("{}_schema_id", part.name()));
@@ -77,7 +82,7 @@ pub async fn produce(
     Ok(Response::json(&response))
 }
 
-/// Leaves only the scalars in `body`, because parsed JSON takes many times the memory of its text.
+/// Leaves only the schema fields in `body`, because parsed JSON takes many times the memory of its text.
 fn take_records(
     body: &mut Json,
     is_binary: bool,
@@ -108,7 +113,10 @@ fn take_records(
     };
     let records = given.iter().map(record).collect();
     if let Json::Object(members) = body {
-        members.retain(|(_, value)| !matches!(value, Json::Array(_) | Json::Object(_)));
+        members.retain(|(key, value)| {
+            SCHEMA_FIELDS.contains(&&**key) && !matches!(value, Json::Array(_) | Json::Object(_))
+        });
+        members.shrink_to_fit();
     }
     records
 }

@@ -17,9 +17,14 @@ use super::context::{Context, SchemaChoice, base64, integer, parse_json};
 use super::producer::NewRecord;
 use crate::body;
 use crate::http::{Reply, Request, Response};
+use crate::limits::{Share, account};
 use crate::schema_store::Operation;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The record and the response of an object, apart from its data.
+const OBJECT_BYTES: usize = 3 << 10;
+/// Objects that are produced together.
+const OBJECTS_MAX: usize = 1000;
 
 /// Finds the ends of the objects in a growing buffer.
 #[derive(Default)]
@@ -33,21 +38,24 @@ struct Splitter {
 impl Splitter {
     fn take_complete(&mut self) -> Vec<Vec<u8>> {
         let (mut objects, mut start) = (Vec::new(), 0);
-        for (at, byte) in self.buffer.iter().enumerate().skip(self.scanned) {
+        while objects.len() < OBJECTS_MAX
+            && let Some(byte) = self.buffer.get(self.scanned)
+        {
+            self.scanned += 1;
             match (self.scanner.is_structural(*byte), byte) {
                 (true, b'{' | b'[') => self.depth += 1,
                 (true, b'}' | b']') if self.depth > 1 => self.depth -= 1,
                 (true, b'}' | b']') => {
-                    objects.push(self.buffer[start..=at].to_vec());
-                    (start, self.depth) = (at + 1, 0);
+                    objects.push(self.buffer[start..self.scanned].to_vec());
+                    (start, self.depth) = (self.scanned, 0);
                 }
                 _ => {}
             }
         }
         if start > 0 {
-            self.buffer = self.buffer.split_off(start);
+            self.buffer = self.buffer[start..].to_vec();
+            self.scanned -= start;
         }
-        self.scanned = self.buffer.len();
         objects
     }
 }
@@ -58,6 +66,8 @@ struct Upload {
     cluster_id: String,
     topic: String,
     splitter: Splitter,
+    /// The charge for the splitter's buffer.
+    buffered: Share,
 }
 
 /// `POST /v3/clusters/CLUSTER/topics/TOPIC/records`
@@ -69,7 +79,14 @@ pub async fn produce(
 ) -> Result<Reply, Response> {
     context.writable_topic(topic).await?;
     let (context, cluster_id, topic) = (context.clone(), cluster_id.to_owned(), topic.to_owned());
-    let mut upload = Upload { context, request, cluster_id, topic, splitter: Splitter::default() };
+    let mut upload = Upload {
+        context,
+        request,
+        cluster_id,
+        topic,
+        splitter: Splitter::default(),
+        buffered: account::take(0)?,
+    };
     // Reading before the response begins lets a client that waits for "100 Continue" go on.
     let first = upload.next().await?.ok_or_else(|| Response::error(422, "the request has no records"))?;
     let rest = stream::unfold(Some(upload), |upload| async move {
@@ -132,25 +149,31 @@ impl Upload {
     async fn read(&mut self) -> Result<Option<Vec<Vec<u8>>>, Response> {
         let deadline = tokio::time::Instant::now() + IDLE_TIMEOUT;
         loop {
-            let read =
-                tokio::time::timeout_at(deadline, self.request.body.read_more(&mut self.splitter.buffer));
-            if !read.await.map_err(|_| body::timed_out())?? {
+            let objects = self.splitter.take_complete();
+            if !objects.is_empty() {
+                let bytes = objects.iter().map(|object| body::COPIES * object.len() + OBJECT_BYTES).sum();
+                account::reserve(bytes).await?;
+                self.buffered.resize(self.splitter.buffer.len())?;
+                return Ok(Some(objects));
+            }
+            if self.splitter.buffer.len() > body::BYTES_MAX {
+                return Err(body::too_large().into());
+            }
+            let read = tokio::time::timeout_at(deadline, self.request.body.next());
+            let Some(chunk) = read.await.map_err(|_| body::timed_out())?? else {
                 return if self.splitter.buffer.trim_ascii().is_empty() {
                     Ok(None)
                 } else {
                     Err(invalid("the body does not end with a complete JSON object"))
                 };
-            }
-            match self.splitter.take_complete() {
-                objects if !objects.is_empty() => return Ok(Some(objects)),
-                _ if self.splitter.buffer.len() > body::BYTES_MAX => return Err(body::too_large().into()),
-                _ => {}
-            }
+            };
+            self.buffered.grow(chunk.len())?;
+            self.splitter.buffer.extend_from_slice(&chunk);
         }
     }
 
     async fn prepare(&self, object: &[u8]) -> Result<(NewRecord, Value), Response> {
-        let json = parse_json(object)?;
+        let (json, _memory) = parse_json(object)?;
         check_fields(&json, &["partition_id", "headers", "key", "value", "timestamp"])?;
         let (timestamp, time) = timestamp(json.given("timestamp"))
             .ok_or_else(|| invalid("timestamp must be an RFC 3339 time from 1970 on"))?;
@@ -177,6 +200,7 @@ impl Upload {
                 response[part.name()]["size"] = slot.as_ref().map_or(0, Vec::len).into();
             }
         }
+        account::charge(record.memory_bytes().saturating_sub(body::COPIES * object.len()))?;
         Ok((record, response))
     }
 

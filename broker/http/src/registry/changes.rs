@@ -58,7 +58,7 @@ impl Call<'_> {
         self.write(&|state| Ok((Value::Null, state.delete_context(prefix)?))).await
     }
 
-    fn require_settings(&self, scope: &str) -> Result<(), Response> {
+    pub(super) fn require_settings(&self, scope: &str) -> Result<(), Response> {
         match subject::context_of(scope) == scope {
             true => self.caller.require_on_cluster(Operation::AlterConfigs),
             false => self.require(Operation::AlterConfigs, scope),

@@ -9,12 +9,30 @@ use schemas::registry::{Code, Deleted, Selector, Version, subject};
 use serde_json::{Value, json};
 
 use super::call::{Call, Outcome};
-use crate::http::Response;
+use crate::http::{Reply, Response};
 use crate::schema_store::{Freshness, Operation};
 
 /// As in Confluent's registry.
 const SCHEMAS_MAX: usize = 1000;
-const SCHEMAS_BYTES_MAX: usize = 32 << 20;
+/// A list with more text is streamed.
+const STREAM_BYTES_MIN: usize = 256 << 10;
+const PIECE_BYTES: usize = 1 << 10;
+
+/// The JSON of a version in small pieces, so that a slow reader holds no copy of the schema.
+fn pieces(version: Arc<Version>) -> impl Iterator<Item = String> {
+    let mut json = version.to_json();
+    json.as_object_mut().and_then(|members| members.remove("schema"));
+    let (others, mut start) = (json.to_string(), 0);
+    let text = std::iter::from_fn(move || {
+        let rest = Some(&version.schema.text[start..]).filter(|rest| !rest.is_empty())?;
+        let piece = &rest[..rest.floor_char_boundary(PIECE_BYTES)];
+        start += piece.len();
+        let quoted = schemas::json::quoted(piece);
+        Some(quoted[1..quoted.len() - 1].to_owned())
+    });
+    let head = format!(r#"{},"schema":""#, &others[..others.len() - 1]);
+    [head].into_iter().chain(text).chain([r#""}"#.to_owned()])
+}
 
 impl Call<'_> {
     /// A version, with its schema in the requested `format`.
@@ -86,20 +104,25 @@ impl Call<'_> {
                 versions.retain(|it| state.versions_of(&it.subject, Deleted::Hidden).next().is_none())
             });
         }
+        versions.dedup_by(|a, b| a.subject == b.subject);
         self.page(versions.iter().map(|version| json!(*version.subject)).collect())
     }
 
-    pub(super) fn list_schemas(&self) -> Outcome {
+    pub(super) fn list_schemas(&self) -> Result<Reply, Response> {
         let (versions, (offset, limit), latest_only) =
             (self.selected(""), self.window()?, self.query.flag("latestOnly"));
         let shown = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
-        let shown: Vec<_> = shown.skip(offset).take(limit.min(SCHEMAS_MAX)).collect();
-        if shown.iter().map(|version| version.schema.text.len()).sum::<usize>() > SCHEMAS_BYTES_MAX {
-            return Err(Code::TooLarge
-                .because(format!("The response exceeds {SCHEMAS_BYTES_MAX} bytes; set a lower limit"))
-                .into());
+        let shown: Vec<_> = shown.skip(offset).take(limit.min(SCHEMAS_MAX)).cloned().collect();
+        if shown.iter().map(|version| version.schema.text.len()).sum::<usize>() < STREAM_BYTES_MIN {
+            return Ok(
+                Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
+            );
         }
-        Ok(shown.iter().map(|version| version.to_json()).collect())
+        let element = |(index, version)| {
+            [if index == 0 { "[" } else { "," }.to_owned()].into_iter().chain(pieces(version))
+        };
+        let text = shown.into_iter().enumerate().flat_map(element).chain(["]\n".to_owned()]);
+        Ok(Reply::streamed("application/json", text))
     }
 
     pub(super) fn list_contexts(&self) -> Outcome {

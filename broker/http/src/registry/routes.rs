@@ -1,17 +1,17 @@
 //! From a method and a path to a handler.
 
+use coord::security::{Operation, ResourceType};
 use hyper::Method;
 use protocol::records::SchemaId;
-use schemas::registry::{Code, Selector, subject};
+use schemas::registry::{Code, Deleted, Selector, subject};
 use serde_json::{Value, json};
 
 use super::call::{Call, Outcome};
 use crate::access::Caller;
-use crate::http::{Request, Response};
+use crate::body::{self, Body};
+use crate::http::{Reply, Request, Response};
+use crate::schema_store::Freshness;
 use crate::state::Admin;
-
-/// Bounds the memory of a parsed body.
-const BODY_VALUES_MAX: usize = 100_000;
 
 /// The context's prefix and the rest of a path.
 fn split_context<'a>(path: &'a [&'a str]) -> (String, &'a [&'a str]) {
@@ -36,7 +36,7 @@ pub fn boxed_route<'a>(
     caller: &'a Caller,
     request: &'a mut Request,
     path: &'a [&'a str],
-) -> futures::future::LocalBoxFuture<'a, Result<Response, Response>> {
+) -> futures::future::LocalBoxFuture<'a, Result<Reply, Response>> {
     Box::pin(route(admin, caller, request, path))
 }
 
@@ -46,18 +46,11 @@ pub async fn route(
     caller: &Caller,
     request: &mut Request,
     path: &[&str],
-) -> Result<Response, Response> {
-    let body = if matches!(request.method, Method::POST | Method::PUT) {
-        read_body(request).await?
-    } else {
-        Value::Null
-    };
+) -> Result<Reply, Response> {
     let (context, path) = split_context(path);
-    match (request.method.as_str(), path) {
-        ("PUT", _) => request.note_object(&body),
-        // Serializers register their schema at every start.
-        ("POST", ["subjects", _, "versions"]) => request.audit.is_logged_separately.set(true),
-        _ => {}
+    // Serializers register their schema at every start.
+    if request.method == Method::POST && matches!(path, ["subjects", _, "versions"]) {
+        request.audit.is_logged_separately.set(true);
     }
     let call = Call { admin, caller, query: &request.query, context: &context };
     let json = match (request.method.as_str(), path) {
@@ -73,12 +66,18 @@ pub async fn route(
             let id = parsed.ok_or_else(|| Code::SchemaNotFound.because(format!("Schema {id} not found")))?;
             match rest {
                 [] if call.query.get("format").is_none() && !call.query.flag("fetchMaxId") => {
-                    return Ok(Response::new(200, "application/json", call.find(id).await?.to_text() + "\n"));
+                    return Ok(
+                        Response::new(200, "application/json", call.find(id).await?.to_text() + "\n").into()
+                    );
                 }
                 [] | ["schema"] => call.by_id(id).await?,
                 [list @ ("subjects" | "versions" | "ids")] => call.uses_of(id, list).await?,
                 _ => return Err(not_found()),
             }
+        }
+        ("GET", ["schemas"]) => {
+            admin.schemas.sync(Freshness::Current).await?;
+            return call.list_schemas();
         }
         (
             method,
@@ -86,17 +85,48 @@ pub async fn route(
             | ["v1", "import"],
         ) => {
             admin.schemas.sync_or(&|| method == "GET" && is_known_version(call, path)).await?;
+            let mut body = Value::Null;
+            if matches!(method, "POST" | "PUT") {
+                authorize(call, method, path)?;
+                body = read_body(&mut request.body).await?;
+            }
+            if method == "PUT" {
+                request.note_object(&body);
+            }
             Box::pin(route_current(call, method, path, &body)).await?
         }
         _ => return Err(not_found()),
     };
-    Ok(match path {
+    Ok(Reply::from(match path {
         ["schemas", _, _, "schema"] | ["subjects", _, "versions", _, "schema"] => {
             Response::new(200, "application/json", json["schema"].as_str().unwrap_or_default().to_owned())
         }
         _ if json.is_null() => Response::new(204, "application/json", ""),
         _ => Response::json(&json),
-    })
+    }))
+}
+
+/// Rejects a request before its body is read, if no body could be allowed. The handlers make the exact checks.
+fn authorize(call: Call<'_>, method: &str, path: &[&str]) -> Result<(), Response> {
+    match (method, path) {
+        ("POST", ["subjects", name, rest @ ..] | ["compatibility", "subjects", name, rest @ ..]) => {
+            let subject = call.qualify(name);
+            let is_referenced = || {
+                let versions = call.versions(&subject, Deleted::Included);
+                versions.iter().any(|version| call.admin.schemas.is_readable(call.caller, version))
+            };
+            let may_write =
+                || call.caller.may(Operation::Write, ResourceType::Topic, subject::topic_of(&subject));
+            if call.caller.sees_subject(&subject) || may_write() || is_referenced() {
+                return Ok(());
+            }
+            let is_registration = path[0] == "subjects" && !rest.is_empty();
+            call.require(if is_registration { Operation::Write } else { Operation::Describe }, &subject)
+        }
+        ("PUT", ["config" | "mode", ..]) => call.require_settings(&call.qualify(path.get(1).unwrap_or(&""))),
+        ("POST", ["v1", "import"]) => call.caller.require_on_cluster(Operation::Alter),
+        _ => Err(not_found()),
+    }
 }
 
 /// Deserializers resolve references by version number, which must work whenever lookups by id do.
@@ -114,7 +144,6 @@ fn is_known_version(call: Call<'_>, path: &[&str]) -> bool {
 async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value) -> Outcome {
     let scope = || call.qualify(path.get(1).unwrap_or(&""));
     match (method, path) {
-        ("GET", ["schemas"]) => call.list_schemas(),
         ("GET", ["subjects"]) => call.list_subjects(),
         ("GET", ["contexts"]) => call.list_contexts(),
         ("GET", ["subjects", name, "versions"]) => call.list_versions(&call.subject(name)),
@@ -161,15 +190,12 @@ fn not_found() -> Response {
     Response::coded(404, "HTTP 404 Not Found")
 }
 
-async fn read_body(request: &mut Request) -> Result<Value, Response> {
-    let body = request.body.read_all().await?;
-    if schemas::json::structure(&body).nth(BODY_VALUES_MAX).is_some() {
-        return Err(Code::TooLarge
-            .because(format!("The request has more than {BODY_VALUES_MAX} JSON tokens"))
-            .into());
-    }
-    let parsed = serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
-    parsed.map_err(|error| Response::coded(400, &format!("invalid request body: {error}")))
+async fn read_body(body: &mut Body) -> Result<Value, Response> {
+    body::parse_json(&body.read_all().await?).map_err(|error| match error {
+        (413, message) => Code::TooLarge.because(message).into(),
+        (400, message) => Response::coded(400, &message),
+        error => error.into(),
+    })
 }
 
 async fn identity(admin: &Admin) -> Value {

@@ -1,54 +1,52 @@
 //! Takes the registry's requests from its port and from the shards.
 
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
-use broker_engine::rejections::AppendFailure;
 use broker_server::shard::http::{RegistryCall, RegistryJob, RegistryJobs};
 use futures::FutureExt;
 use hyper::header;
-use protocol::ErrorCode;
-use tokio::sync::Semaphore;
 
 use super::{routes, validation};
 use crate::access::{Caller, Port};
 use crate::body::Body;
 use crate::guard;
-use crate::http::{Channel, Request, Response, spawn};
+use crate::http::{Channel, Reply, Request, Response, spawn};
+use crate::limits::account::{self, Account};
+use crate::limits::{Tenant, VALIDATIONS};
 use crate::schema_store::Freshness;
 use crate::state::Admin;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// Each holds a decompressed batch.
-const CHECKS_AT_ONCE: usize = 8;
-const CHECK_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers a request to the registry's port.
-pub async fn answer(admin: &Admin, mut request: Request) -> Response {
-    let response = match guard::admit(admin, &request, Port::Registry).await {
+pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
+    let mut reply = match guard::admit(admin, &request, Port::Registry).await {
         Ok(caller) => answer_as(admin, &caller, &mut request).await,
-        Err(refusal) => refusal.into_coded(),
+        Err(refusal) => refusal.into_coded().into(),
     };
     let wants_plain = request
         .header(header::ACCEPT)
         .is_some_and(|types| types.contains("application/json") && !types.contains(MEDIA_TYPE));
-    if wants_plain { response } else { Response { content_type: MEDIA_TYPE, ..response } }
+    if !wants_plain {
+        reply.response.content_type = MEDIA_TYPE;
+    }
+    reply
 }
 
-async fn answer_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Response {
+async fn answer_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path = Request::segments(&path);
     let log = routes::is_change(&request.method, &path).then(|| caller.log_change(request));
-    let handler = routes::route(admin, caller, request, &path)
-        .map(|outcome| outcome.unwrap_or_else(|error| error).into());
-    let response = admin.throttles.run(caller, handler.boxed_local()).await.response;
+    let handler =
+        routes::route(admin, caller, request, &path).map(|outcome| outcome.unwrap_or_else(Reply::from));
+    let Reply { response, stream } = admin.throttles.run(caller, handler.boxed_local()).await;
     if let Some(log) = log {
         log.finish(&response);
     }
-    response.into_coded()
+    Reply { response: response.into_coded(), stream }
 }
 
 async fn answer_call(admin: &Admin, call: RegistryCall) -> Result<Response, Response> {
@@ -65,29 +63,31 @@ async fn answer_call(admin: &Admin, call: RegistryCall) -> Result<Response, Resp
         port: Port::Registry,
         policy: Some(admin.logins.policy().await),
     };
-    Ok(answer_as(admin, &caller, &mut request).await)
+    let response = answer_as(admin, &caller, &mut request).await.collect().await?;
+    Ok(Response { body: account::settle(response.body)?, ..response })
 }
 
 /// Does the jobs of the shards, if this thread has them.
 pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
     let Some(mut jobs) = jobs else { return };
-    let checks = Rc::new(Semaphore::new(CHECKS_AT_ONCE));
     while let Some(job) = jobs.recv().await {
-        let checks = Rc::clone(&checks);
         match job {
-            RegistryJob::Call(call, result) => spawn(async move {
-                let response = answer_call(admin, call).await.unwrap_or_else(Response::into_coded);
-                drop(result.send((response.status, response.body)));
-            }),
-            RegistryJob::Check(check, result) => spawn(async move {
-                drop(result.send(match tokio::time::timeout(CHECK_QUEUE_TIMEOUT, checks.acquire()).await {
-                    Ok(_permit) => validation::check(admin, &check).await,
-                    Err(_) => Err(AppendFailure::explained(
-                        ErrorCode::NOT_ENOUGH_REPLICAS,
-                        "Schema validation is overloaded.",
-                    )),
+            RegistryJob::Call(call, result) => {
+                let account =
+                    Account::new(Tenant::of_user(&call.session.principal, call.session.client_address));
+                spawn(account.run(async move {
+                    let response = answer_call(admin, call).await.unwrap_or_else(Response::into_coded);
+                    drop(result.send((response.status, response.body)));
                 }));
-            }),
+            }
+            RegistryJob::Check(check, result) => {
+                spawn(Account::new(Tenant::named(&check.topic)).run(async move {
+                    drop(result.send(match VALIDATIONS.wait(account::tenant(), 1).await {
+                        Ok(_permit) => validation::check(admin, &check).await,
+                        Err(shortage) => Err(validation::overloaded(shortage)),
+                    }));
+                }))
+            }
         }
     }
 }

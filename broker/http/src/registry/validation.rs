@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker_engine::data::append::DECOMPRESSED_BATCH_MAX;
 use broker_engine::rejections::AppendFailure;
 use broker_server::shard::http::BatchCheck;
 use coord::config::SubjectStrategy;
 use protocol::ErrorCode;
-use protocol::records::{
-    BatchView, Part, Record, RecordError, RecordErrors, RecordIter, SchemaId, decompress,
-};
+use protocol::records::{BatchView, Part, Record, RecordError, RecordErrors, RecordIter, SchemaId};
 use schemas::registry::{Code, Error, Version, subject};
 
+use crate::kafka::{Payload, PayloadError};
+use crate::limits::Shortage;
 use crate::schema_store::{Freshness, Operation, SchemaStore, group_by_id};
 use crate::state::Admin;
 
@@ -26,12 +25,23 @@ struct Validator<'a> {
     syncs: std::array::IntoIter<Freshness, 2>,
 }
 
+pub fn overloaded(shortage: Shortage) -> AppendFailure {
+    let code = match shortage {
+        Shortage::Exhausted(_) => ErrorCode::NOT_ENOUGH_REPLICAS,
+        Shortage::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
+    };
+    AppendFailure::explained(code, format!("Cannot validate the batch: {shortage}."))
+}
+
 pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
     // The one error after which all clients simply send again.
     let retriable = |error: Error| AppendFailure::explained(ErrorCode::NOT_ENOUGH_REPLICAS, error);
     admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;
     let batch = BatchView::parse(&check.records)?;
-    let payload = decompress(&batch, DECOMPRESSED_BATCH_MAX)?;
+    let payload = Payload::of(&batch).map_err(|error| match error {
+        PayloadError::Corrupt(error) => error.into(),
+        PayloadError::Memory(shortage) => overloaded(shortage),
+    })?;
     let mut validator = Validator {
         store: &admin.schemas,
         check,

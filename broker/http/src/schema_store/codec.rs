@@ -12,6 +12,7 @@ use schemas::{Invalid, Source};
 use super::job::{self, Inspection, Operation, Output};
 use super::store::{Freshness, SchemaStore};
 use crate::access::Caller;
+use crate::limits::{self, account};
 
 /// The inputs of one job, unless a single one is larger. It keeps ordinary jobs far from the workers' limits.
 const JOB_BYTES: usize = 256 << 10;
@@ -142,6 +143,8 @@ impl SchemaStore {
             } else {
                 &self.record_workers
             };
+            let mut queued_bytes = inputs.iter().map(Vec::len).sum::<usize>();
+            let mut memory = account::take(0)?;
             let (source, mut inputs, mut outputs) =
                 (self.source(version)?, inputs.into_iter().peekable(), Vec::new());
             let mut output_bytes = 0;
@@ -150,11 +153,12 @@ impl SchemaStore {
                 let some = std::iter::from_fn(|| {
                     inputs.next_if(|_| bytes < JOB_BYTES).inspect(|input| bytes += input.len() + 32)
                 });
-                let more = pool.run(&operation, &source, some.collect()).await?;
-                output_bytes += more.iter().flatten().map(Vec::len).sum::<usize>();
-                if output_bytes > 4 * schemas::RECORD_BYTES_MAX {
-                    return Err(Code::TooLarge.because("The records together exceed 64 MiB"));
-                }
+                let some: Vec<_> = some.collect();
+                queued_bytes -= some.iter().map(Vec::len).sum::<usize>();
+                memory.resize(queued_bytes + output_bytes)?;
+                let more = pool.run(&operation, &source, some).await?;
+                output_bytes =
+                    limits::check_item(output_bytes + more.iter().flatten().map(Vec::len).sum::<usize>())?;
                 outputs.extend(more);
             }
             Ok(outputs)
@@ -181,6 +185,7 @@ impl SchemaStore {
         records: &[Record<'_>],
     ) -> Vec<[Option<Decoded>; 2]> {
         let (mut decoded, mut synced) = (vec![[None, None]; records.len()], None);
+        let mut memory = limits::MEMORY.empty(account::tenant());
         for part in Part::BOTH {
             let subject = part.subject(topic);
             for (id, (indexes, payloads)) in group_by_id(records, part) {
@@ -193,6 +198,11 @@ impl SchemaStore {
                     Ok(version) => self.run_each(Operation::Decode, &version, payloads).await,
                     Err(error) => Err(synced.clone().and_then(Result::err).unwrap_or(error)),
                 };
+                let outputs = outputs.and_then(|outputs| {
+                    let bytes = memory.amount() + outputs.iter().flatten().map(Vec::len).sum::<usize>();
+                    memory.resize(limits::check_item(bytes)?)?;
+                    Ok(outputs)
+                });
                 for (position, index) in indexes.into_iter().enumerate() {
                     let json =
                         outputs.as_ref().map_err(Error::clone).and_then(|outputs| match &outputs[position] {

@@ -8,13 +8,10 @@ use std::time::{Duration, Instant};
 
 use schemas::registry::{Code, Error};
 use schemas::{Invalid, Source};
-use tokio::sync::Semaphore;
 
 use super::job::{self, CPU_TIME_MAX, MEMORY_BYTES_MAX, Operation, Output};
+use crate::limits::{self, FairPool, Shortage, account};
 
-const WORKERS: usize = 2;
-const QUEUE_BYTES: usize = 64 << 20;
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Worker {
@@ -51,21 +48,23 @@ impl Drop for Worker {
 #[derive(Clone)]
 pub struct Pool {
     idle: Arc<Mutex<Vec<Worker>>>,
-    running: Arc<Semaphore>,
-    queued_bytes: Arc<Semaphore>,
+    running: &'static FairPool,
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
     Code::Storage.because(format!("The schema worker failed: {error}"))
 }
 
+impl From<Shortage> for Error {
+    fn from(shortage: Shortage) -> Error {
+        let code = if matches!(shortage, Shortage::Exhausted(_)) { Code::Overloaded } else { Code::TooLarge };
+        code.because(format!("Cannot process the request: {shortage}"))
+    }
+}
+
 impl Pool {
-    pub fn new() -> Pool {
-        Pool {
-            idle: Arc::default(),
-            running: Semaphore::new(WORKERS).into(),
-            queued_bytes: Semaphore::new(QUEUE_BYTES).into(),
-        }
+    pub fn new(running: &'static FairPool) -> Pool {
+        Pool { idle: Arc::default(), running }
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Worker>> {
@@ -86,12 +85,11 @@ impl Pool {
     ) -> Result<Vec<Output>, Error> {
         let request: Vec<_> =
             [job::to_json(operation), job::to_json(source)].into_iter().chain(inputs).collect();
-        let busy = || Code::Overloaded.because("The schema workers are busy; retry later");
-        let bytes = request.iter().map(Vec::len).sum::<usize>().min(QUEUE_BYTES);
-        let _queued = self.queued_bytes.try_acquire_many(bytes as u32).map_err(|_| busy())?;
-        let permit = tokio::time::timeout(QUEUE_TIMEOUT, Arc::clone(&self.running).acquire_owned())
-            .await
-            .map_err(|_| busy())?;
+        // The caller keeps the source too.
+        let bytes = request.iter().map(Vec::len).sum::<usize>() + request[1].len();
+        let memory =
+            (bytes > account::FREE_BYTES).then(|| account::take(bytes.min(2 * limits::item_bytes_max())));
+        let permit = (memory.transpose()?, self.running.wait(account::tenant(), 1).await?);
         let pool = self.clone();
         let finished = tokio::task::spawn_blocking(move || {
             let _permit = permit;

@@ -86,8 +86,8 @@ impl SchemaStore {
             last_error: Mutex::new(ErrorCode::REQUEST_TIMED_OUT),
             is_failing: AtomicBool::new(false),
             refreshed_at: Mutex::default(),
-            schema_workers: Pool::new(),
-            record_workers: Pool::new(),
+            schema_workers: Pool::new(&crate::limits::SCHEMA_WORKERS),
+            record_workers: Pool::new(&crate::limits::RECORD_WORKERS),
         }
     }
 

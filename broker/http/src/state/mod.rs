@@ -14,6 +14,7 @@ use broker_server::shard::Shard;
 use broker_server::shard::http::HttpLink;
 
 use crate::access::{Caller, Logins, Port, Throttles};
+use crate::limits;
 use crate::schema_store::SchemaStore;
 use lag_history::LagHistory;
 pub use topic_cache::Topics;
@@ -59,6 +60,8 @@ impl Admin {
         client_metrics: Arc<Collector>,
         link: Arc<HttpLink>,
     ) -> Admin {
+        limits::set_memory(broker.shard_memory_bytes * broker.shards() as u64);
+        link.memory_bytes.get_or_init(|| || limits::MEMORY.usage().used);
         let session =
             Session::of_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());
         Admin {

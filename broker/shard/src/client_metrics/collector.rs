@@ -84,7 +84,7 @@ impl Collector {
     }
 
     /// The page `/metrics/clients`.
-    pub async fn metrics_page(&self) -> Option<String> {
+    pub async fn metrics_page(&self) -> Option<super::Page> {
         let mut own = Samples::default();
         for (reason, count) in
             [("instance_limit", &self.dropped_instance_limit), ("queue_full", &self.dropped_queue_full)]
@@ -97,7 +97,7 @@ impl Collector {
                 count.load(Ordering::Relaxed),
             );
         }
-        self.with_store(|store| store.to_text(own)).await
+        self.with_store(|store| store.to_page(own)).await
     }
 
     /// A JSON array of [`super::InstanceReport`]: the instance with this id and its series, or all instances if the id is empty.

@@ -3,7 +3,7 @@
 //! A series is charged for its whole line on the metrics page, so the memory limit also bounds that page.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::sync::Arc;
 
 use broker_config::Config;
 use broker_runtime::metrics::Samples;
@@ -13,6 +13,7 @@ use protocol::{ErrorCode, otlp};
 use serde::{Deserialize, Serialize};
 use storage::MonotonicMs;
 
+use super::page::{Family, Line, Page};
 use super::series::{INSTANCE_LABELS, SeriesKey, format_labels};
 
 const LOGGER: &str = "broker::client_metrics";
@@ -238,7 +239,7 @@ impl Store {
     }
 
     /// The metrics page: `own` and the store's counters, then all series.
-    pub(super) fn to_text(&self, mut own: Samples) -> String {
+    pub(super) fn to_page(&self, mut own: Samples) -> Page {
         for (name, help, value) in [
             ("broker_client_metrics_pushes_total", "Pushes that were decoded.", self.pushes),
             (
@@ -261,26 +262,20 @@ impl Store {
             self.bytes as f64,
         );
 
-        let mut families: BTreeMap<&str, Vec<(&str, &str, &Sample)>> = BTreeMap::new();
+        let (mut families, mut instance_bytes) = (BTreeMap::<&str, Family>::new(), 0);
         for Instance { labels, info_labels, series, .. } in self.instances.values() {
-            families.entry(INFO_METRIC).or_default().push((
-                labels,
-                info_labels,
-                &Sample { value: 1.0, is_counter: false },
-            ));
-            for (key, sample) in series {
-                families.entry(&key.name).or_default().push((labels, &key.labels, sample));
+            let instance_labels: Arc<str> = labels.as_str().into();
+            instance_bytes += labels.len();
+            let info = (INFO_METRIC, info_labels.as_str(), &Sample { value: 1.0, is_counter: false });
+            let own_series = series.iter().map(|(key, sample)| (&*key.name, &*key.labels, sample));
+            for (name, labels, sample) in own_series.chain([info]) {
+                let new = || Family { name: name.to_owned(), is_counter: true, lines: Vec::new() };
+                let (family, instance_labels) =
+                    (families.entry(name).or_insert_with(new), Arc::clone(&instance_labels));
+                family.is_counter &= sample.is_counter;
+                family.lines.push(Line { instance_labels, labels: labels.into(), value: sample.value });
             }
         }
-        let mut text = own.to_text();
-        for (name, lines) in families {
-            let kind = if lines.iter().all(|(.., sample)| sample.is_counter) { "counter" } else { "gauge" };
-            let _ = writeln!(text, "# TYPE {name} {kind}");
-            for (instance, labels, Sample { value, .. }) in lines {
-                let separator = if labels.is_empty() { "" } else { "," };
-                let _ = writeln!(text, "{name}{{{instance}{separator}{labels}}} {value:?}");
-            }
-        }
-        text
+        Page { head: own.to_text(), families: families.into_values().collect(), instance_bytes }
     }
 }

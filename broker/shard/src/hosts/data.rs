@@ -100,7 +100,11 @@ impl LogsHost for Shard {
     }
 
     fn coordinator_bytes(&self) -> usize {
-        self.groups.memory_bytes() + self.transactions.memory_bytes() + self.queues.memory_bytes()
+        let http_bytes = self.http.memory_bytes.get().map_or(0, |bytes| bytes() / self.broker.shards());
+        self.groups.memory_bytes()
+            + self.transactions.memory_bytes()
+            + self.queues.memory_bytes()
+            + http_bytes
     }
 
     fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()> {

@@ -56,6 +56,8 @@ pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;
 pub struct HttpLink {
     /// The limits that the registry and the proxy share with the Kafka listeners.
     pub per_ip: std::sync::OnceLock<Arc<crate::net::per_ip::PerIpLimits>>,
+    /// Returns the bytes in use of the HTTP memory budget, by which the caches shrink.
+    pub memory_bytes: std::sync::OnceLock<fn() -> usize>,
     /// The index of the listener whose TLS and users the HTTP ports have.
     pub listener: usize,
     tls: Mutex<Option<Arc<ServerConfig>>>,
@@ -71,6 +73,7 @@ impl HttpLink {
         (
             Arc::new(HttpLink {
                 per_ip: Default::default(),
+                memory_bytes: Default::default(),
                 listener,
                 tls,
                 policy_version: AtomicU64::new(0),

@@ -5,17 +5,16 @@ use std::collections::VecDeque;
 use kafka_client::{ClientError, OFFSETS_TOPIC};
 use protocol::ErrorCode;
 use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
-use protocol::records::{BatchError, BatchView, Record, RecordIter, decompress, iter_batches};
+use protocol::records::{BatchView, Record, RecordIter, iter_batches};
 
 use super::filter::Filter;
 use super::group_records;
 use super::shown::{Form, Meaning, Shown};
 use broker_http::kafka::Operator;
-use broker_http::kafka::{self, Fetched};
+use broker_http::kafka::{self, Fetched, Payload, PayloadError};
+use broker_http::limits::{self, Shortage};
 
 const DECODED_AT_ONCE: usize = 256;
-/// The limit for a decompressed batch. It is lower than brokerctl's, because the console uses the broker's memory.
-const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// How many records are kept of those that are found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +37,7 @@ pub struct Wanted {
 }
 
 /// What has come of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Piece {
     /// Which partition.
     pub partition: i32,
@@ -54,6 +53,8 @@ pub struct Piece {
     pub bytes_seen: u64,
     /// What went wrong.
     pub error: Option<String>,
+    /// The cause of that, if it is a lack of memory.
+    pub shortage: Option<Shortage>,
 }
 
 /// Reads and searches one topic.
@@ -130,6 +131,7 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
             records_seen: 0,
             bytes_seen: 0,
             error: None,
+            shortage: None,
         };
         match data.error {
             ErrorCode::NONE => {}
@@ -164,11 +166,19 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
                 Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
                 // Enough was found; the rest of the batch is for the next time.
                 Ok(false) => return piece,
+                Err(PayloadError::Memory(Shortage::Exhausted(_))) if !piece.found.is_empty() => return piece,
                 Err(error) => {
                     piece.error = Some(format!(
                         "cannot read the record batch at offset {}: {error}",
                         batch.base_offset()
                     ));
+                    if let PayloadError::Memory(shortage) = error {
+                        piece.shortage = Some(shortage);
+                    }
+                    // A later request can read this batch, so it is not skipped.
+                    if matches!(piece.shortage, Some(Shortage::Exhausted(_))) {
+                        return piece;
+                    }
                     piece.next = piece.next.max(batch.next_offset().min(wanted.until));
                 }
             }
@@ -189,13 +199,13 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
         outcome: &str,
         wanted: Wanted,
         piece: &mut Piece,
-    ) -> Result<bool, BatchError> {
+    ) -> Result<bool, PayloadError> {
         batch.check_crc()?;
         // Transaction markers are not user records.
         if batch.is_control() {
             return Ok(true);
         }
-        let payload = decompress(batch, BATCH_BYTES_MAX)?;
+        let payload = Payload::of(batch)?;
         let is_outside = |record: &Record<'_>| !(wanted.from..wanted.until).contains(&record.offset);
         let mut records = RecordIter::new(batch, &payload)
             .filter(|record| !record.as_ref().is_ok_and(is_outside))
@@ -204,10 +214,16 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
             let some: Vec<Record<'_>> = records.by_ref().take(DECODED_AT_ONCE).collect::<Result<_, _>>()?;
             for (record, meanings) in some.iter().zip((self.meanings)(&some).await) {
                 piece.records_seen += 1;
-                if self.filter.takes(record, meanings.each_ref().map(|meaning| meaning.json.as_deref())) {
-                    let mut shown = Shown::new(wanted.partition, batch, record, &meanings, self.form);
-                    shown.json["transaction"] = batch.is_transactional().then_some(outcome).into();
-                    piece.found.push_back(shown);
+                let decoded = meanings.each_ref().map(|meaning| meaning.json.as_deref());
+                limits::check_item(self.filter.parsed_bytes(record, decoded))?;
+                if self.filter.takes(record, decoded) {
+                    piece.found.push_back(Shown::new(
+                        wanted.partition,
+                        (batch, outcome),
+                        record,
+                        &meanings,
+                        self.form,
+                    )?);
                 }
                 piece.next = record.offset + 1;
                 match self.keep {
@@ -240,6 +256,7 @@ mod tests {
             high_watermark: 1,
             aborted: AbortedTransactions::of(None),
             batches: batch.to_vec(),
+            memory: limits::account::take(0).unwrap(),
         };
         let meanings = async |_: &[Record<'_>]| vec![<[Meaning; 2]>::default()];
         let search =

@@ -18,6 +18,15 @@ impl Filter {
         Filter { key: key.map(lower), text: text.map(lower), field: field.map(str::to_owned) }
     }
 
+    /// The memory that [`Filter::takes`] needs to parse the record, if that is significant.
+    pub fn parsed_bytes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> usize {
+        const SMALL_BYTES: usize = 16 << 10;
+        let [key, value] = decoded.map(|json| json.map(str::as_bytes));
+        let parts = [key.or(record.key), value.or(record.value)].into_iter().flatten();
+        let large = parts.filter(|part| self.field.is_some() && part.len() > SMALL_BYTES);
+        large.map(broker_http::limits::parsed_bytes).max().unwrap_or(0)
+    }
+
     /// Whether a record is wanted. `decoded` is the JSON of its key and value, if they have a schema.
     pub fn takes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> bool {
         let has = |part: Option<&[u8]>, wanted: &[u8]| part.is_some_and(|part| contains(part, wanted));

@@ -23,6 +23,8 @@ const PATIENCE_MAX: Duration = Duration::from_secs(10);
 /// Each window back has so many times the offsets of the one before, as long as that was quick.
 const GROWTH: i64 = 4;
 const QUICK: Duration = Duration::from_millis(300);
+/// A page ends with the record that reaches this size.
+const PAGE_BYTES: usize = 8 << 20;
 
 /// Which way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,7 @@ pub enum Direction {
 }
 
 /// A partition that is being read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Lane {
     partition: i32,
     /// Where reading began.
@@ -54,7 +56,7 @@ pub struct Lane {
 }
 
 /// Offsets that are read ahead while going back.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 struct Window {
     from: i64,
     next: i64,
@@ -160,6 +162,8 @@ pub struct Search<'a> {
 pub struct Found {
     /// In the order of the direction.
     pub records: Vec<Shown>,
+    /// Their size as JSON.
+    bytes: usize,
     /// From here on there are newer ones.
     pub after: Positions,
     /// Below these there are older ones.
@@ -209,7 +213,7 @@ impl Search<'_> {
 
     /// Takes records as long as it is known which one is next; whether there is more to do.
     fn emit(&self, lanes: &mut [Lane], found: &mut Found, takes_what_is_known: bool) -> bool {
-        while found.records.len() < self.limit {
+        while found.records.len() < self.limit && found.bytes < PAGE_BYTES {
             if !takes_what_is_known && lanes.iter().any(Lane::is_hungry) {
                 return true;
             }
@@ -219,8 +223,9 @@ impl Search<'_> {
                 Direction::Ahead => heads.min_by_key(time),
                 Direction::Back => heads.max_by_key(time),
             };
-            let Some(next) = next else { return false };
-            found.records.extend(next.found.pop_front());
+            let Some(record) = next.and_then(|lane| lane.found.pop_front()) else { return false };
+            found.bytes += record.content.as_ref().map_or(0, Vec::len);
+            found.records.push(record);
         }
         false
     }
@@ -285,12 +290,26 @@ mod tests {
     use super::*;
 
     fn shown(offset: i64) -> Shown {
-        Shown { offset, timestamp: offset, json: serde_json::Value::Null, raw: None }
+        Shown {
+            offset,
+            timestamp: offset,
+            content: None,
+            _memory: broker_http::limits::account::take(0).unwrap(),
+        }
     }
 
     fn piece(next: i64, is_end: bool, offsets: impl IntoIterator<Item = i64>) -> Piece {
         let found = offsets.into_iter().map(shown).collect();
-        Piece { partition: 0, next, is_end, found, records_seen: 0, bytes_seen: 0, error: None }
+        Piece {
+            partition: 0,
+            next,
+            is_end,
+            found,
+            records_seen: 0,
+            bytes_seen: 0,
+            error: None,
+            shortage: None,
+        }
     }
 
     #[test]

@@ -53,14 +53,17 @@ pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Resu
         }
     }
     let errors = errors.iter().map(|(partition, error)| json!({ "partition": partition, "error": error }));
-    Ok(Response::json(&json!({
-        "records": found.records.iter().map(|record| &record.json).collect::<Vec<_>>(),
+    let others = json!({
         "after": found.after.to_string(),
         "before": found.before.to_string(),
         "is_complete": found.is_complete,
         "searched": { "records": found.records_seen, "bytes": found.bytes_seen },
         "errors": errors.collect::<Vec<_>>(),
-    })))
+    });
+    let records: Vec<&[u8]> = found.records.iter().filter_map(|record| record.content.as_deref()).collect();
+    let body = [br#"{"records":["#, &*records.join(&b','), b"],", &others.to_string().as_bytes()[1..], b"\n"]
+        .concat();
+    Ok(Response::new(200, "application/json", body))
 }
 
 /// Where reading begins in each partition.
@@ -133,11 +136,13 @@ pub async fn whole(
         .fetch(leader, &[range])
         .await?;
     let piece = pieces.into_iter().next().ok_or_else(missing)?;
-    let Shown { json, raw, .. } = piece.found.into_iter().next().ok_or_else(missing)?;
+    let shortage = piece.shortage.map_or_else(missing, Response::from);
+    let Shown { content, .. } = piece.found.into_iter().next().ok_or(shortage)?;
+    let mut content = content.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
     if form == Form::Whole {
-        return Ok(Response::json(&json));
+        content.push(b'\n');
+        return Ok(Response::new(200, "application/json", content));
     }
-    let content = raw.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
     let file = format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", topic.name);
     Ok(Response::new(200, "application/octet-stream", content).with(header::CONTENT_DISPOSITION, &file))
 }

@@ -5,12 +5,15 @@ use protocol::sasl::scram::to_base64;
 use serde_json::{Value, json};
 
 use super::filter::integer;
+use broker_http::limits::{self, Share, Shortage, account};
 use broker_http::schema_store::Decoded;
 
 /// So much of a key, a value and a header's value is shown in a list. The whole record is there for one more click.
 const PART_BYTES_MAX: usize = 2 << 10;
 /// So many headers.
 const HEADERS_MAX: usize = 20;
+/// The headers of a whole record. `more_headers` counts the others.
+const WHOLE_HEADERS_MAX: usize = 10_000;
 
 /// How much of a record is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,16 +29,16 @@ pub enum Form {
 }
 
 /// A record that was found.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Shown {
     /// Where it stands.
     pub offset: i64,
     /// Milliseconds since 1970.
     pub timestamp: i64,
-    /// As it is shown.
-    pub json: Value,
-    /// The bytes that were asked for.
-    pub raw: Option<Vec<u8>>,
+    /// JSON text, or the key or value that was asked for, which may be null.
+    pub content: Option<Vec<u8>>,
+    /// The charge for the content.
+    pub _memory: Share,
 }
 
 /// What a key or value means.
@@ -72,41 +75,57 @@ impl Meaning {
 }
 
 impl Shown {
-    /// Makes it of a record of `partition`, from `batch`.
+    /// Makes it of a record of `partition`, from `batch`. `outcome` is that of its transaction.
     pub fn new(
         partition: i32,
-        batch: &BatchView<'_>,
+        (batch, outcome): (&BatchView<'_>, &str),
         record: &Record<'_>,
-        [key, value]: &[Meaning; 2],
+        meanings @ [key, value]: &[Meaning; 2],
         form: Form,
-    ) -> Shown {
-        let raw = match form {
-            Form::Key => record.key,
-            Form::Value => record.value,
-            Form::Short | Form::Whole => None,
+    ) -> Result<Shown, Shortage> {
+        let shown = |content: Option<Vec<u8>>| {
+            let memory = account::take(size_of::<Shown>() + content.as_ref().map_or(0, Vec::len))?;
+            Ok(Shown { offset: record.offset, timestamp: record.timestamp, content, _memory: memory })
         };
         let (part_bytes_max, headers_max) = match form {
-            Form::Whole => (usize::MAX, usize::MAX),
-            _ => (PART_BYTES_MAX, HEADERS_MAX),
+            Form::Key => return shown(record.key.map(Vec::from)),
+            Form::Value => return shown(record.value.map(Vec::from)),
+            Form::Short => (PART_BYTES_MAX, HEADERS_MAX),
+            Form::Whole => (limits::check_item(whole_bytes(record, meanings))?, WHOLE_HEADERS_MAX),
         };
         let mut all = record.headers.clone();
         let headers = all.by_ref().take(headers_max).map(|header| {
-            json!({ "name": String::from_utf8_lossy(header.key), "value": part(header.value, part_bytes_max) })
+            let name = String::from_utf8_lossy(&header.key[..header.key.len().min(part_bytes_max)]);
+            json!({ "name": name, "value": part(header.value, part_bytes_max) })
         });
-        let headers: Vec<Value> = headers.collect();
-        let json = json!({
+        let mut json = json!({
             "partition": partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
-            "key": key.show(record.key, part_bytes_max),
-            "value": value.show(record.value, part_bytes_max),
-            "headers": headers,
-            "more_headers": all.count(),
             "is_transactional": batch.is_transactional(),
+            "transaction": batch.is_transactional().then_some(outcome),
             "producer_id": batch.has_producer_id().then(|| batch.producer_id()),
         });
-        Shown { offset: record.offset, timestamp: record.timestamp, json, raw: raw.map(<[u8]>::to_vec) }
+        // `json!` would copy these.
+        json["headers"] = headers.collect();
+        json["more_headers"] = all.count().into();
+        json["key"] = key.show(record.key, part_bytes_max);
+        json["value"] = value.show(record.value, part_bytes_max);
+        let mut text = json.to_string();
+        text.shrink_to_fit();
+        shown(Some(text.into()))
     }
+}
+
+/// An upper bound on the JSON of a record's parts, and so on the length of each.
+fn whole_bytes(record: &Record<'_>, meanings: &[Meaning; 2]) -> usize {
+    let decoded = meanings.iter().map(|meaning| meaning.json.as_deref().map(str::as_bytes));
+    let headers = || record.headers.clone().take(WHOLE_HEADERS_MAX);
+    let parts =
+        [record.key, record.value].into_iter().chain(decoded).chain(headers().map(|header| header.value));
+    // A name is always shown as text, in which a byte takes at most six.
+    parts.flatten().map(limits::json_bytes).sum::<usize>()
+        + headers().map(|header| 6 * header.key.len()).sum::<usize>()
 }
 
 /// Null, `{"text": …, "bytes": …}` or `{"base64": …, "bytes": …}`; `bytes` is how long it is, and `"is_cut": true` says that only the beginning is here.

@@ -1,0 +1,44 @@
+//! The checks that precede a handler.
+
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
+
+use broker_http::access::Caller;
+use broker_http::http::{Request, Response};
+
+/// Checks the routes whose data does not come from Kafka requests, which check for themselves, and those with a body.
+pub fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
+    match (request.method.as_str(), path) {
+        (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
+        ("GET", ["client-metrics", ..]) => caller.require_on_cluster(Operation::DescribeConfigs),
+        (_, ["client-metrics", ..]) => caller.require_on_cluster(Operation::AlterConfigs),
+        // Znodes have ACLs of their own, and a transaction that the caller cannot see would seem to hang.
+        (_, ["znodes"] | ["transactions", "hanging", ..]) => caller.require_super_user(),
+        ("POST", _) => check_before_body(caller, request, path),
+        _ => Ok(()),
+    }
+}
+
+/// Makes the Kafka request's check before the body costs memory.
+fn check_before_body(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
+    use {Operation as Op, ResourceType as Type};
+    let (operation, resource_type, name) = match path {
+        ["topics"] if may_create_topics(caller) => return Ok(()),
+        ["topics"] => (Op::Create, Type::Cluster, CLUSTER_NAME),
+        ["topics", topic, "partitions"] => (Op::Alter, Type::Topic, *topic),
+        ["topics", topic, "configs"] => (Op::AlterConfigs, Type::Topic, *topic),
+        ["topics", topic, "records"] => (Op::Write, Type::Topic, *topic),
+        ["group", "offsets"] => (Op::Read, Type::Group, request.query.needed("id")?),
+        ["group", "configs"] => (Op::AlterConfigs, Type::Group, request.query.needed("id")?),
+        ["users"] | ["acls", ..] => (Op::Alter, Type::Cluster, CLUSTER_NAME),
+        ["quotas"] => (Op::AlterConfigs, Type::Cluster, CLUSTER_NAME),
+        _ => return Ok(()),
+    };
+    broker_http::kafka::require(caller, operation, resource_type, name)
+}
+
+/// The topic's name is in the body.
+fn may_create_topics(caller: &Caller) -> bool {
+    let authority = caller.policy.as_ref().map(|policy| policy.authority(&caller.session));
+    authority.is_none_or(|authority| authority.allows_any(Operation::Create, ResourceType::Topic))
+}

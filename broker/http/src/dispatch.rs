@@ -1,0 +1,102 @@
+//! Runs a port's handler, on the connection's thread or on another one, and charges the response to its client.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{self, LocalBoxFuture};
+use futures::stream::{self, LocalBoxStream};
+use futures::{FutureExt, StreamExt};
+use hyper::body::Incoming;
+use hyper::header;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::access::Port;
+use crate::body::Body;
+use crate::http::{Channel, Reply, Request, Response, spawn};
+use crate::limits::Shortage;
+use crate::limits::account::{self, Account};
+
+/// Answers the requests of a port.
+pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
+
+/// An error aborts the connection, so that the client cannot take a truncated body for the whole.
+type Chunk = Result<Bytes, Shortage>;
+
+/// A response, and its body if that is a stream.
+pub type Output = (Response, Option<LocalBoxStream<'static, Chunk>>);
+
+/// A request as it has arrived.
+pub struct Arrival {
+    pub port: Port,
+    pub request: hyper::Request<Incoming>,
+    pub peer: SocketAddr,
+    pub channel: Channel,
+}
+
+/// Runs the handler on this thread.
+pub async fn answer(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
+    let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
+    let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
+    let Reply { mut response, stream } = match Request::new(request.map(Body::Incoming), peer, channel) {
+        Ok(request) => handler(request).await,
+        Err(refusal) => refuse(refusal).into(),
+    };
+    if let Some(stream) = stream {
+        let ticket = account::ticket();
+        let chunks = stream.map(move |chunk| {
+            let _in_progress = &ticket;
+            account::settle(chunk)
+        });
+        return (response, Some(chunks.boxed_local()));
+    }
+    match account::settle(response.body) {
+        Ok(body) => response.body = body,
+        Err(shortage) => response = refuse(shortage.into()),
+    }
+    if response.status == 429 && !response.headers.iter().any(|(name, _)| name == header::RETRY_AFTER) {
+        response = response.with(header::RETRY_AFTER, "1");
+    }
+    (response, None)
+}
+
+/// A request for another thread.
+pub struct Job {
+    arrival: Arrival,
+    account: Arc<Account>,
+    result: oneshot::Sender<(Response, Option<mpsc::Receiver<Chunk>>)>,
+}
+
+/// Has the thread that runs [`serve`] answer a request. Each connection has at most one in the queue.
+pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, arrival: Arrival) -> Output {
+    let (result, answered) = oneshot::channel();
+    drop(jobs.send(Job { arrival, account: account::current(), result }));
+    let (response, chunks) = answered.await.expect("the thread runs as long as the process");
+    (
+        response,
+        chunks.map(|mut chunks| stream::poll_fn(move |context| chunks.poll_recv(context)).boxed_local()),
+    )
+}
+
+/// Answers forwarded requests. A handler is cancelled when its client disconnects.
+pub async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
+    let handler = Rc::new(handler);
+    while let Some(Job { arrival, account, mut result }) = jobs.recv().await {
+        let handler = Rc::clone(&handler);
+        spawn(account.run(async move {
+            let ended =
+                future::select(result.closed().boxed_local(), answer(&handler, arrival).boxed_local());
+            let future::Either::Right(((response, stream), closed)) = ended.await else { return };
+            drop(closed);
+            let (sender, chunks) = mpsc::channel(1);
+            drop(result.send((response, stream.is_some().then_some(chunks))));
+            let Some(mut stream) = stream else { return };
+            while let Ok(slot) = sender.reserve().await
+                && let Some(chunk) = stream.next().await
+            {
+                slot.send(chunk);
+            }
+        }));
+    }
+}

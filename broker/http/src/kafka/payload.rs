@@ -1,0 +1,56 @@
+//! Decompresses record batches within the memory budget.
+
+use std::borrow::Cow;
+use std::ops::Deref;
+
+use protocol::compression::{Compression, Decompressor};
+use protocol::records::{BatchError, BatchView};
+
+use crate::limits::{self, Share, Shortage, account};
+
+/// Why a batch cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum PayloadError {
+    /// It is damaged.
+    #[error(transparent)]
+    Corrupt(#[from] BatchError),
+    /// There is no memory for it.
+    #[error(transparent)]
+    Memory(#[from] Shortage),
+}
+
+/// The uncompressed records of a batch.
+pub struct Payload<'a> {
+    bytes: Cow<'a, [u8]>,
+    _memory: Option<Share>,
+}
+
+impl<'a> Payload<'a> {
+    /// Decompresses `batch` if necessary.
+    pub fn of(batch: &BatchView<'a>) -> Result<Payload<'a>, PayloadError> {
+        let codec = batch.compression()?;
+        if codec == Compression::None {
+            return Ok(Payload { bytes: Cow::Borrowed(batch.payload()), _memory: None });
+        }
+        let mut reader = Decompressor::new(codec, batch.payload(), usize::MAX).map_err(BatchError::from)?;
+        let (mut bytes, mut memory) = (Vec::new(), account::take(0)?);
+        loop {
+            let block = reader.fill().map_err(BatchError::from)?;
+            let length = block.len();
+            if length == 0 {
+                return Ok(Payload { bytes: Cow::Owned(bytes), _memory: Some(memory) });
+            }
+            memory.resize(limits::check_item(bytes.len() + length)?)?;
+            bytes.extend_from_slice(block);
+            reader.consume(length);
+        }
+    }
+}
+
+impl Deref for Payload<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

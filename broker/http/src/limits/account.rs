@@ -1,0 +1,164 @@
+//! What the current connection holds. One task runs a connection's handlers and streams, so the account is task-local.
+//!
+//! Memory is charged in steps. A step ends with a response or with a chunk of a stream, whose bytes keep their part of the charge until
+//! they are sent. The node's own tasks have no account, and are not charged.
+
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::{FairPool, MEMORY, Share, Shortage, Tenant, heap};
+
+/// A step may use this much without a charge, so small requests succeed while the budget is exhausted.
+pub(crate) const FREE_BYTES: usize = 16 << 10;
+
+tokio::task_local! {
+    static CURRENT: Arc<Account>;
+}
+
+/// The place of a request among those in progress. Its connection is not replaced while this exists.
+pub(crate) type Ticket = Arc<Share>;
+
+struct State {
+    /// It also has the tenant.
+    memory: Share,
+    /// The bytes of this step. `memory` covers them once they exceed [`FREE_BYTES`].
+    owed: usize,
+    ticket: Option<Ticket>,
+    /// The ticket, also after the response has taken it.
+    issued: Weak<Share>,
+    last_used: Instant,
+}
+
+pub(crate) struct Account(Mutex<State>);
+
+impl Account {
+    pub fn new(tenant: Tenant) -> Arc<Account> {
+        let (memory, last_used) = (MEMORY.empty(tenant), Instant::now());
+        Arc::new(Account(Mutex::new(State { memory, owed: 0, ticket: None, issued: Weak::new(), last_used })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("a panic ends the process")
+    }
+
+    /// Makes it the current account of `task`.
+    pub fn run<F: Future>(self: Arc<Account>, task: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, task)
+    }
+
+    /// `None` while it has an admitted request, or a large response that is not sent yet.
+    pub fn idle_since(&self) -> Option<Instant> {
+        let state = self.lock();
+        (state.issued.strong_count() == 0).then_some(state.last_used)
+    }
+}
+
+pub(crate) fn current() -> Arc<Account> {
+    CURRENT.get()
+}
+
+fn with<R>(change: impl FnOnce(&mut State) -> R) -> Option<R> {
+    CURRENT.try_with(|account| change(&mut account.lock())).ok()
+}
+
+/// On whose behalf the current task runs.
+pub fn tenant() -> Tenant {
+    with(|state| state.memory.tenant()).unwrap_or_default()
+}
+
+/// Assigns the current request to a tenant, and takes one of `pool` for it. It may be repeated.
+pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Shortage> {
+    let admitted = with(|state| {
+        if state.memory.tenant() != tenant {
+            let mut memory = MEMORY.empty(tenant);
+            memory.resize(state.memory.amount())?;
+            state.memory = memory;
+        }
+        let ticket = state.issued.upgrade().map_or_else(|| pool.take(tenant, 1).map(Arc::new), Ok)?;
+        (state.issued, state.ticket) = (Arc::downgrade(&ticket), Some(ticket));
+        Ok(())
+    });
+    admitted.unwrap_or(Ok(()))
+}
+
+/// Keeps the connection open for a health check, if one of `pool` is free.
+pub(crate) fn protect(pool: &'static FairPool) {
+    with(|state| {
+        state.ticket = pool.try_take(state.memory.tenant(), 1).map(Arc::new);
+        state.issued = state.ticket.as_ref().map(Arc::downgrade).unwrap_or_default();
+    });
+}
+
+/// Charges memory until the end of the step.
+pub fn charge(bytes: usize) -> Result<(), Shortage> {
+    let charged = with(|state| {
+        let owed = state.owed + bytes;
+        state.memory.resize(if owed > FREE_BYTES { owed } else { 0 }).map(|()| state.owed = owed)
+    });
+    charged.unwrap_or(Ok(())).inspect(|()| prepare(bytes))
+}
+
+/// Like [`charge`], but it waits. It is meant for the start of a step, which holds nothing that others wait for.
+pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
+    if bytes <= FREE_BYTES {
+        return charge(bytes);
+    }
+    let share = Box::pin(MEMORY.wait(tenant(), bytes)).await?;
+    with(|state| {
+        state.owed += bytes;
+        state.memory.merge(share);
+    });
+    prepare(bytes);
+    Ok(())
+}
+
+/// A share for memory that may outlive the step. It comes out of the step's charge as far as possible.
+pub(crate) fn transfer(bytes: usize) -> Result<Share, Shortage> {
+    let share = with(|state| {
+        state.owed = state.owed.saturating_sub(bytes);
+        state.memory.split(bytes)
+    });
+    let mut share = share.unwrap_or_else(|| MEMORY.empty(Tenant::default()));
+    share.resize(bytes).map(|()| share)
+}
+
+/// A share for memory that is released before the step ends, or in a loop.
+pub fn take(bytes: usize) -> Result<Share, Shortage> {
+    MEMORY.take(tenant(), bytes).inspect(|_| prepare(bytes))
+}
+
+fn prepare(bytes: usize) {
+    if bytes > FREE_BYTES {
+        heap::prepare(bytes);
+    }
+}
+
+/// The ticket of the current request, for a stream to keep.
+pub(crate) fn ticket() -> Option<Ticket> {
+    with(|state| state.ticket.take()).flatten()
+}
+
+struct Charged {
+    bytes: Bytes,
+    _memory: Share,
+    _ticket: Option<Ticket>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Ends the step with its output.
+pub(crate) fn settle(bytes: Bytes) -> Result<Bytes, Shortage> {
+    let ended = with(|state| {
+        (state.owed, state.last_used) = (0, Instant::now());
+        (state.memory.split(usize::MAX), state.ticket.take())
+    });
+    let Some((mut memory, ticket)) = ended.filter(|_| bytes.len() > FREE_BYTES) else { return Ok(bytes) };
+    memory.resize(bytes.len())?;
+    Ok(Bytes::from_owner(Charged { bytes, _memory: memory, _ticket: ticket }))
+}

@@ -1,0 +1,75 @@
+//! The open connections of a port. When it is full, an idle connection gives way to a new one.
+
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures::future::{AbortHandle, Abortable};
+
+use super::account::Account;
+use super::{FairPool, Share, Shortage, Tenant};
+
+struct Connection {
+    /// Its tenant is the client's address.
+    share: Share,
+    account: Arc<Account>,
+    task: AbortHandle,
+}
+
+pub struct Connections {
+    pool: &'static FairPool,
+    open: RefCell<BTreeMap<u64, Connection>>,
+    next_id: Cell<u64>,
+}
+
+impl Connections {
+    pub fn new(pool: &'static FairPool) -> Rc<Connections> {
+        Rc::new(Connections { pool, open: RefCell::default(), next_id: Cell::new(0) })
+    }
+
+    pub fn count(&self) -> usize {
+        self.open.borrow().len()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.count() >= self.pool.capacity()
+    }
+
+    /// Counts a connection that is closed for lack of room.
+    pub fn count_rejection(&self) {
+        self.pool.reject(Shortage::Exhausted(self.pool.name));
+    }
+
+    /// Closes the longest idle connection of the address that has the most idle ones. Returns false if none is idle.
+    pub fn evict(&self) -> bool {
+        self.count_rejection();
+        let (mut open, mut by_address) = (self.open.borrow_mut(), BTreeMap::new());
+        for (id, connection) in open.iter() {
+            let Some(since) = connection.account.idle_since() else { continue };
+            let (count, oldest) =
+                by_address.entry(connection.share.tenant().key()).or_insert((0, (since, *id)));
+            (*count, *oldest) = (*count + 1, (since, *id).min(*oldest));
+        }
+        let victim = by_address.into_values().max_by_key(|(count, oldest)| (*count, Reverse(*oldest)));
+        victim.and_then(|(_, (_, id))| open.remove(&id)).inspect(|victim| victim.task.abort()).is_some()
+    }
+
+    /// Runs `serve` with an account of its own, until it ends or is evicted.
+    pub fn add<F: Future<Output = ()>>(
+        self: &Rc<Self>,
+        address: Tenant,
+        serve: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let (id, account) = (self.next_id.replace(self.next_id.get() + 1), Account::new(address));
+        let (task, registration) = AbortHandle::new_pair();
+        let share = self.pool.try_take(address, 1).expect("the listener has made room");
+        self.open.borrow_mut().insert(id, Connection { share, account: Arc::clone(&account), task });
+        let connections = Rc::clone(self);
+        async move {
+            let _ = account.run(Abortable::new(serve, registration)).await;
+            connections.open.borrow_mut().remove(&id);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Returns free heap memory to the system before HTTP takes more.
+//!
+//! Each thread has its own heap, so what one port has freed is of no use to another. The periodic check of `broker_runtime::memory` is
+//! too slow for a burst of requests.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use broker_runtime::memory::resident_bytes;
+
+use super::MEMORY;
+
+/// By how much the use of the budget grows between two checks.
+const STEP_BYTES: usize = 8 << 20;
+
+/// The setting `memory`.
+pub(super) static NODE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+/// The lowest use since the last check.
+static LOWEST_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// To be called after `bytes` have been charged, and before they are allocated.
+pub(super) fn prepare(bytes: usize) {
+    let used = MEMORY.usage().used;
+    let before = used.saturating_sub(bytes);
+    if used - LOWEST_BYTES.fetch_min(before, Relaxed).min(before) < STEP_BYTES {
+        return;
+    }
+    LOWEST_BYTES.store(used, Relaxed);
+    if resident_bytes() + (bytes + STEP_BYTES) as u64 > NODE_BYTES.load(Relaxed) {
+        // SAFETY: a plain call, allowed at any time from any thread.
+        unsafe { libc::malloc_trim(0) };
+    }
+}

@@ -1,0 +1,89 @@
+//! The resources that HTTP clients share, documented in `docs/http-limits.md`.
+//!
+//! - `tenant`: who uses a resource; `pool`: divides one resource among tenants; `heap`: keeps the process within `memory`;
+//! - `account`: what the current connection holds; `connections`: which connection gives way to a new one.
+//!
+//! Memory that is kept across an `await`, or that waits for a socket, is charged to [`MEMORY`]. Other memory only needs a limit, because
+//! each thread runs one handler at a time.
+
+pub mod account;
+pub(crate) mod connections;
+mod heap;
+mod pool;
+mod tenant;
+
+pub use pool::{FairPool, Share, Shortage, Usage};
+pub use tenant::Tenant;
+
+const LOGGER: &str = "broker::admin::server";
+
+/// Enough for the largest request body and the largest decoded record.
+const MEMORY_BYTES_MIN: usize = 96 << 20;
+
+/// Bytes of requests, records and responses.
+pub static MEMORY: FairPool = FairPool::with_reserve("memory", MEMORY_BYTES_MIN);
+/// Requests in progress on the admin port, the registry and the proxy.
+pub(crate) static REQUESTS: [FairPool; 3] = [
+    FairPool::with_reserve("console-requests", 224),
+    FairPool::with_reserve("schema-registry-requests", 1344),
+    FairPool::with_reserve("http-proxy-requests", 1344),
+];
+/// Connections to the same ports. There are more than requests, so a new connection can always replace an idle one.
+pub(crate) static CONNECTIONS: [FairPool; 3] = [
+    FairPool::permits("console-connections", 256),
+    FairPool::permits("schema-registry-connections", 1536),
+    FairPool::permits("http-proxy-connections", 1536),
+];
+/// Health checks whose connection cannot be replaced. Further ones are answered too.
+pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
+/// The proxy's long polls and event streams.
+pub(crate) static READERS: FairPool = FairPool::with_reserve("readers", 512);
+/// Checks of credentials. They share their threads with the logins of Kafka clients.
+pub(crate) static LOGINS: FairPool = FairPool::permits("logins", 8);
+/// Batches that are being validated.
+pub(crate) static VALIDATIONS: FairPool = FairPool::permits("validations", 8);
+/// The processes that parse schemas and decode records.
+pub(crate) static SCHEMA_WORKERS: FairPool = FairPool::permits("schema-workers", 2);
+/// The processes that encode and validate records.
+pub(crate) static RECORD_WORKERS: FairPool = FairPool::permits("record-workers", 2);
+
+/// All pools that can reject a client.
+pub fn pools() -> impl Iterator<Item = &'static FairPool> {
+    let others = [&MEMORY, &READERS, &LOGINS, &VALIDATIONS, &SCHEMA_WORKERS, &RECORD_WORKERS];
+    CONNECTIONS.iter().chain(&REQUESTS).chain(others)
+}
+
+/// Sizes the memory budget from the setting `memory`.
+pub(crate) fn set_memory(node_bytes: u64) {
+    heap::NODE_BYTES.store(node_bytes, std::sync::atomic::Ordering::Relaxed);
+    MEMORY.set_capacity(usize::try_from(node_bytes / 4).unwrap_or(usize::MAX).max(MEMORY_BYTES_MIN));
+}
+
+/// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at once.
+pub fn item_bytes_max() -> usize {
+    MEMORY.capacity() / 4
+}
+
+/// Fails if `bytes` exceeds [`item_bytes_max`].
+pub fn check_item(bytes: usize) -> Result<usize, Shortage> {
+    let limit = item_bytes_max();
+    if bytes <= limit { Ok(bytes) } else { Err(MEMORY.reject(Shortage::TooLarge { limit })) }
+}
+
+/// An upper bound on the size of `bytes` in JSON, as text or in base64.
+pub fn json_bytes(bytes: &[u8]) -> usize {
+    let escapes = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    let base64 = bytes.len().div_ceil(3) * 4;
+    std::str::from_utf8(bytes)
+        .map_or(base64, |_| base64.max(bytes.len() + bytes.iter().map(escapes).sum::<usize>()))
+}
+
+/// An estimate of the memory of `text` as a [`schemas::json::Json`].
+pub fn parsed_bytes(text: &[u8]) -> usize {
+    const TOKEN_BYTES: usize = 128;
+    text.len() + TOKEN_BYTES * schemas::json::structure(text).count()
+}

@@ -1,0 +1,325 @@
+//! Divides a resource among tenants.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::{LOGGER, Tenant};
+
+/// A tenant may hold this many times what remains free, so at most three quarters of the pool.
+const HELD_PER_FREE: usize = 3;
+/// The lower factor for those who wait leaves room for the requests that have already begun.
+const HELD_PER_FREE_WAITING: usize = 1;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a share is not granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Shortage {
+    /// A retry may succeed.
+    #[error("the HTTP limit on {0} is reached; retry later")]
+    Exhausted(&'static str),
+    /// No retry will.
+    #[error("it needs more than the HTTP memory limit of {} MiB, which grows with the setting memory", limit >> 20)]
+    TooLarge {
+        /// Bytes.
+        limit: usize,
+    },
+}
+
+impl Shortage {
+    /// The HTTP status.
+    pub fn status(self) -> u16 {
+        if matches!(self, Shortage::Exhausted(_)) { 429 } else { 413 }
+    }
+}
+
+/// A pool's metrics.
+pub struct Usage {
+    /// The sum of all shares.
+    pub used: usize,
+    /// The size of the pool.
+    pub capacity: usize,
+    /// Requests that it has denied.
+    pub rejections: u64,
+}
+
+struct Waiter {
+    tenant: Tenant,
+    amount: usize,
+    /// When each level of its tenant joined the queue or was last served. The lowest goes first.
+    turns: [u64; 3],
+    grant: oneshot::Sender<Share>,
+}
+
+impl Waiter {
+    /// The levels that it has in common with `tenant`.
+    fn common_levels(&self, tenant: Tenant) -> usize {
+        self.tenant.0.iter().zip(tenant.0).take_while(|(own, other)| *own == other).count()
+    }
+}
+
+struct State {
+    used: usize,
+    held: BTreeMap<u64, usize>,
+    waiters: Vec<Waiter>,
+    turn: u64,
+}
+
+/// A limited resource. Tenants that wait for it take turns.
+pub struct FairPool {
+    /// In messages and metrics.
+    pub name: &'static str,
+    has_reserve: bool,
+    capacity: AtomicUsize,
+    rejections: AtomicU64,
+    state: Mutex<State>,
+}
+
+impl FairPool {
+    /// For what is held briefly. One tenant can have all of it.
+    pub const fn permits(name: &'static str, capacity: usize) -> FairPool {
+        FairPool::new(name, capacity, false)
+    }
+
+    /// For what a client can hold as long as it likes. Each tenant leaves a quarter of what the others have left.
+    pub const fn with_reserve(name: &'static str, capacity: usize) -> FairPool {
+        FairPool::new(name, capacity, true)
+    }
+
+    const fn new(name: &'static str, capacity: usize, has_reserve: bool) -> FairPool {
+        let state = Mutex::new(State { used: 0, held: BTreeMap::new(), waiters: Vec::new(), turn: 0 });
+        FairPool {
+            name,
+            has_reserve,
+            capacity: AtomicUsize::new(capacity),
+            rejections: AtomicU64::new(0),
+            state,
+        }
+    }
+
+    pub(super) fn capacity(&self) -> usize {
+        self.capacity.load(Relaxed)
+    }
+
+    pub(super) fn set_capacity(&self, capacity: usize) {
+        self.capacity.store(capacity, Relaxed);
+    }
+
+    /// Its current metrics.
+    pub fn usage(&self) -> Usage {
+        Usage { used: self.lock().used, capacity: self.capacity(), rejections: self.rejections.load(Relaxed) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("a panic ends the process")
+    }
+
+    /// Counts and logs a rejection.
+    pub(super) fn reject(&self, shortage: Shortage) -> Shortage {
+        self.rejections.fetch_add(1, Relaxed);
+        broker_log::warn!(pool = self.name, "an HTTP limit is reached; see docs/http-limits.md");
+        shortage
+    }
+
+    fn fits(&self, state: &State, tenant: Tenant, amount: usize, held_per_free: usize) -> bool {
+        let Some(free) = self.capacity().checked_sub(state.used + amount) else { return false };
+        !self.has_reserve || state.held.get(&tenant.key()).unwrap_or(&0) + amount <= held_per_free * free
+    }
+
+    /// Fails if `amount` would not fit into the empty pool.
+    fn check_size(&self, amount: usize, held_per_free: usize) -> Result<(), Shortage> {
+        let limit = self.capacity() / (held_per_free + 1) * held_per_free;
+        if self.has_reserve && amount > limit {
+            Err(self.reject(Shortage::TooLarge { limit }))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn allot(&'static self, state: &mut State, tenant: Tenant, amount: usize) -> Share {
+        if amount > 0 {
+            state.used += amount;
+            *state.held.entry(tenant.key()).or_default() += amount;
+        }
+        Share { pool: self, tenant, amount }
+    }
+
+    /// A share of nothing, which can grow.
+    pub fn empty(&'static self, tenant: Tenant) -> Share {
+        Share { pool: self, tenant, amount: 0 }
+    }
+
+    /// Like [`FairPool::take`], but a failure does not count as a rejection.
+    pub fn try_take(&'static self, tenant: Tenant, amount: usize) -> Option<Share> {
+        let mut state = self.lock();
+        self.fits(&state, tenant, amount, HELD_PER_FREE).then(|| self.allot(&mut state, tenant, amount))
+    }
+
+    /// Takes a share without waiting.
+    pub fn take(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
+        let mut share = self.empty(tenant);
+        share.grow(amount).map(|()| share)
+    }
+
+    /// Waits for a share, at most for 10 s.
+    pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
+        self.check_size(amount, HELD_PER_FREE_WAITING)?;
+        let granted = match self.take_or_enqueue(tenant, amount) {
+            Ok(share) => return Ok(share),
+            Err(granted) => tokio::time::timeout(QUEUE_TIMEOUT, granted).await,
+        };
+        granted.ok().and_then(Result::ok).ok_or_else(|| self.reject(Shortage::Exhausted(self.name)))
+    }
+
+    fn take_or_enqueue(
+        &'static self,
+        tenant: Tenant,
+        amount: usize,
+    ) -> Result<Share, oneshot::Receiver<Share>> {
+        let mut state = self.lock();
+        if self.fits(&state, tenant, amount, HELD_PER_FREE_WAITING) {
+            return Ok(self.allot(&mut state, tenant, amount));
+        }
+        state.waiters.retain(|waiter| !waiter.grant.is_closed());
+        state.turn += 1;
+        let ((grant, granted), mut turns) = (oneshot::channel(), [state.turn; 3]);
+        for waiter in &state.waiters {
+            let levels = waiter.common_levels(tenant);
+            turns[..levels].copy_from_slice(&waiter.turns[..levels]);
+        }
+        state.waiters.push(Waiter { tenant, amount, turns, grant });
+        Err(granted)
+    }
+
+    fn release(&'static self, tenant: Tenant, amount: usize) {
+        let mut state = self.lock();
+        state.used -= amount;
+        let held = state.held.get_mut(&tenant.key()).expect("each share has an entry");
+        *held -= amount;
+        if *held == 0 {
+            state.held.remove(&tenant.key());
+        }
+        state.waiters.retain(|waiter| !waiter.grant.is_closed());
+        let grants: Vec<_> = std::iter::from_fn(|| self.next_grant(&mut state)).collect();
+        // A share that nobody receives is released, which needs the lock.
+        drop(state);
+        grants.into_iter().for_each(|(grant, share)| drop(grant.send(share)));
+    }
+
+    fn next_grant(&'static self, state: &mut State) -> Option<(oneshot::Sender<Share>, Share)> {
+        let fitting = state.waiters.iter().enumerate();
+        let fitting = fitting.filter(|(_, it)| self.fits(state, it.tenant, it.amount, HELD_PER_FREE_WAITING));
+        let (index, _) = fitting.min_by_key(|(_, waiter)| waiter.turns)?;
+        let Waiter { tenant, amount, grant, .. } = state.waiters.remove(index);
+        state.turn += 1;
+        for waiter in &mut state.waiters {
+            let levels = waiter.common_levels(tenant);
+            waiter.turns[..levels].fill(state.turn);
+        }
+        Some((grant, self.allot(state, tenant, amount)))
+    }
+}
+
+/// A part of a pool, which is returned when it is dropped.
+pub struct Share {
+    pool: &'static FairPool,
+    tenant: Tenant,
+    amount: usize,
+}
+
+impl Share {
+    /// Its size.
+    pub fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Adds to it without waiting.
+    pub fn grow(&mut self, more: usize) -> Result<(), Shortage> {
+        self.pool.check_size(self.amount + more, HELD_PER_FREE)?;
+        let added = self.pool.try_take(self.tenant, more);
+        self.merge(added.ok_or_else(|| self.pool.reject(Shortage::Exhausted(self.pool.name)))?);
+        Ok(())
+    }
+
+    /// Shrinking always succeeds.
+    pub fn resize(&mut self, amount: usize) -> Result<(), Shortage> {
+        if amount > self.amount {
+            return self.grow(amount - self.amount);
+        }
+        drop(self.split(self.amount - amount));
+        Ok(())
+    }
+
+    /// Moves at most `amount` to a new share.
+    pub fn split(&mut self, amount: usize) -> Share {
+        let amount = amount.min(self.amount);
+        self.amount -= amount;
+        Share { pool: self.pool, tenant: self.tenant, amount }
+    }
+
+    pub(super) fn merge(&mut self, mut other: Share) {
+        assert!(std::ptr::eq(self.pool, other.pool) && self.tenant == other.tenant);
+        self.amount += std::mem::take(&mut other.amount);
+    }
+
+    pub(super) fn tenant(&self) -> Tenant {
+        self.tenant
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        if self.amount > 0 {
+            self.pool.release(self.tenant, self.amount);
+        }
+    }
+}
+
+impl fmt::Debug for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.amount, self.pool.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_tenant_leaves_a_part_for_the_next() {
+        static POOL: FairPool = FairPool::with_reserve("test", 256);
+        let all = |name| std::iter::from_fn(|| POOL.take(Tenant::named(name), 1).ok()).collect::<Vec<_>>();
+        let shares = ["a", "b", "c"].map(all);
+        assert_eq!(shares.each_ref().map(Vec::len), [192, 48, 12]);
+        assert_eq!((POOL.usage().used, POOL.usage().rejections), (252, 3));
+        drop(shares);
+        assert_eq!(POOL.take(Tenant::default(), 193).unwrap_err(), Shortage::TooLarge { limit: 192 });
+        assert!(POOL.usage().used == 0 && POOL.lock().held.is_empty());
+    }
+
+    #[test]
+    fn waiters_take_turns_by_address_then_by_user_then_by_credential() {
+        static POOL: FairPool = FairPool::permits("test", 1);
+        let mut held = POOL.take(Tenant::default(), 1).unwrap();
+        let logins =
+            [(1, "a", "x"), (1, "a", "x"), (1, "a", "x"), (1, "a", "y"), (1, "b", "x"), (2, "a", "x")];
+        let mut queue = logins.map(|(host, user, password)| {
+            let tenant = Tenant::of_login([10, 0, 0, host].into(), user, password.as_bytes());
+            POOL.take_or_enqueue(tenant, 1).unwrap_err()
+        });
+        drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 1));
+        let mut order = Vec::new();
+        for _ in logins {
+            drop(held);
+            let granted = queue.iter_mut().enumerate().find_map(|(at, it)| Some((at, it.try_recv().ok()?)));
+            let (index, share) = granted.unwrap();
+            order.push(index);
+            held = share;
+        }
+        assert_eq!(order, [0, 5, 4, 3, 1, 2]);
+    }
+}

@@ -1,0 +1,52 @@
+//! The parties among which a resource is divided.
+
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use coord::security::Principal;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// A user or an address, and two levels of subdivision. Limits apply to the first level, and queues take turns on each level.
+///
+/// The default is the node itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tenant(pub(super) [u64; 3]);
+
+/// An IPv6 host chooses the last 64 bits of its address.
+fn network(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => IpAddr::V6((u128::from(address) >> 64 << 64).into()),
+    }
+}
+
+impl Tenant {
+    /// Anything else that has a name, such as a topic.
+    pub fn named(name: impl Hash) -> Tenant {
+        Tenant([HASHER.hash_one(name), 0, 0])
+    }
+
+    /// A client that has not authenticated.
+    pub fn of_address(address: IpAddr) -> Tenant {
+        Tenant::named(network(address))
+    }
+
+    /// A user, subdivided by address. Anonymous clients count as their address.
+    pub fn of_user(principal: &Principal, address: IpAddr) -> Tenant {
+        match principal.as_str() {
+            "User:ANONYMOUS" => Tenant::of_address(address),
+            name => Tenant([HASHER.hash_one(name), HASHER.hash_one(network(address)), 0]),
+        }
+    }
+
+    /// An address, subdivided by the claimed user and then by credential, because clients behind a load balancer have one address.
+    pub fn of_login(address: IpAddr, user: &str, credential: &[u8]) -> Tenant {
+        Tenant([HASHER.hash_one(network(address)), HASHER.hash_one(user), HASHER.hash_one(credential)])
+    }
+
+    pub(super) fn key(self) -> u64 {
+        self.0[0]
+    }
+}
