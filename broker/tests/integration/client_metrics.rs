@@ -12,7 +12,7 @@ use crate::harness::http::{delete, get, http, post};
 use crate::harness::{RunningBroker, sum_of, wait_until};
 
 /// OpenTelemetry's `MetricsData` with one gauge, whose name is short.
-fn gauge(name: &str, value: f64) -> Vec<u8> {
+pub fn gauge(name: &str, value: f64) -> Vec<u8> {
     metric(name, value, 5, &[])
 }
 
@@ -29,7 +29,7 @@ fn metric(name: &str, value: f64, kind: u8, flags: &[u8]) -> Vec<u8> {
 }
 
 /// A push of a new instance, with its current subscription id.
-fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
+pub fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
     Client::new(broker).call(&GetTelemetrySubscriptionsRequest::default(), 0, |response| {
         PushTelemetryRequest {
             client_instance_id: response.client_instance_id,
@@ -41,7 +41,7 @@ fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryReque
 }
 
 /// Each push has a connection of its own, and so may reach any shard.
-fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
+pub fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
     Client::new(broker).call(push, 0, |response| ErrorCode(response.error_code))
 }
 

@@ -8,6 +8,7 @@ mod actions;
 mod clients;
 mod credentials;
 mod deployment;
+mod http_limits;
 mod indirect;
 mod reserve;
 mod routes;

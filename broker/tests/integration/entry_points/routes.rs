@@ -11,7 +11,7 @@ use crate::harness::http::TOKEN;
 use crate::harness::service::{HTTP_PORTS, Service};
 
 /// In these tables, `-` marks a request that a user without ACLs is denied, and `~` one whose response is filtered.
-const REGISTRY: &str = r#"
+pub(super) const REGISTRY: &str = r#"
     ~ GET /
     ~ GET /v1/metadata/id
     ~ GET /schemas/types
@@ -51,7 +51,7 @@ const REGISTRY: &str = r#"
     - DELETE /contexts/.secret
 "#;
 
-const PROXY: &str = r#"
+pub(super) const PROXY: &str = r#"
     - POST /v1/topics/secret/records value
     - GET /v1/topics/secret/records
     - POST /v1/groups/secret/offsets {"topic":"secret","cursor":"0:0"}
@@ -71,7 +71,7 @@ const PROXY: &str = r#"
 "#;
 
 /// With `?`, the super user's request fails too, because its resource does not exist.
-const CONSOLE: &str = r#"
+pub(super) const CONSOLE: &str = r#"
     ~ GET /v1/session
     ~ POST /v1/session
     ~ DELETE /v1/session

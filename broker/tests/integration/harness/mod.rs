@@ -187,6 +187,13 @@ impl RunningBroker {
         (status, body.to_owned())
     }
 
+    /// The highest resident memory that the process has had.
+    pub fn peak_resident_bytes(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
+    }
+
     /// The process's resident memory.
     pub fn resident_bytes(&self) -> u64 {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("it runs");

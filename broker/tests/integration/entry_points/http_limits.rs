@@ -1,0 +1,320 @@
+//! The HTTP ports stay within `memory`, and one client cannot lock out the others.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use protocol::ErrorCode;
+use protocol::compression::Compression;
+use protocol::records::{BatchBuilder, BatchOptions, RecordHeader};
+use serde_json::json;
+use socket2::{Domain, Socket, Type};
+
+use super::routes::{CONSOLE, PROXY, REGISTRY};
+use crate::client::Client;
+use crate::client_metrics::{gauge, new_push, send};
+use crate::harness::service::{HTTP_PORTS, Service};
+use crate::harness::{DEADLINE, RunningBroker, sum_of, wait_until};
+
+const MEMORY_BYTES: u64 = 300 << 20;
+const BODY_BYTES_MAX: usize = 8 << 20;
+const ADMIN: &str = "
+    ~ GET /metrics
+    ~ GET /metrics/clients
+    ~ GET /v1/node
+    ~ GET /v1/shards
+    ~ GET /v1/login
+    ~ GET /console/app.js
+    ~ GET /v1/registry/subjects/large-0/versions/1
+";
+
+/// With the registry, the proxy and the admin port.
+fn start() -> (RunningBroker, [Service; 3]) {
+    broker_runtime::limits::raise(libc::RLIMIT_NOFILE).unwrap();
+    let memory = format!("memory={MEMORY_BYTES}");
+    let broker = RunningBroker::start(&[
+        "--set",
+        HTTP_PORTS[0],
+        "--set",
+        HTTP_PORTS[1],
+        "--set",
+        &memory,
+        "--set=log_filter=warn",
+    ]);
+    Client::new(&broker).create_topic(
+        7,
+        "secret",
+        1,
+        &[("retention.ms", "-1"), ("max.message.bytes", "9000000")],
+    );
+    let services = ["schema_registry", "http_proxy", "admin"].map(|port| Service::of(&broker, port));
+    (broker, services)
+}
+
+fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], headers: usize) {
+    let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    batch.append(1, None, Some(value), &vec![RecordHeader { key: b"", value: None }; headers]);
+    let results = crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch.build().unwrap());
+    assert_eq!(results[0].0, ErrorCode::NONE);
+}
+
+/// A connection from 127.0.0.`host` that has sent `text`, and whose kernel accepts little of the response.
+fn stalled(host: u8, to: SocketAddr, text: &str) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_recv_buffer_size(4096).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).unwrap();
+    socket.connect(&to.into()).unwrap();
+    let mut stream = TcpStream::from(socket);
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    stream.write_all(text.as_bytes()).unwrap();
+    stream
+}
+
+fn head(method: &str, path: &str, length: usize) -> String {
+    format!(
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
+    )
+}
+
+fn status(stream: &TcpStream) -> u16 {
+    let mut line = String::new();
+    BufReader::with_capacity(16, stream).read_line(&mut line).unwrap();
+    line[9..12].parse().unwrap()
+}
+
+fn pool_metric(broker: &RunningBroker, name: &str, pool: &str) -> f64 {
+    let page =
+        String::from_utf8(crate::harness::http::http(broker, "GET", "/metrics", &[], "").body).unwrap();
+    let line = page.lines().find(|line| line.starts_with(name) && line.contains(&format!("\"{pool}\"")));
+    sum_of(line.expect("the pool has this metric"), name)
+}
+
+/// A body of `bytes` with `objects` tiny objects, which cost the most memory.
+fn dense_json(objects: usize, bytes: usize) -> String {
+    let start = format!(r#"{{"configs":{{"a":[{}0]}},"name":""#, r#"{"":0},"#.repeat(objects));
+    format!(r#"{start}{}"}}"#, "x".repeat(bytes - start.len() - 2))
+}
+
+/// Makes the responses of many routes large.
+fn fill(broker: &RunningBroker, registry: &Service, console: &Service) {
+    produce(broker, Compression::None, &[1; 1 << 20], 0);
+    let schema = json!({ "type": "record", "name": "R", "doc": "x".repeat(50_000), "fields": [] });
+    registry.ok(&format!("POST /subjects/secret-value/versions {}", json!({ "schema": schema.to_string() })));
+    for version in 0..10 {
+        let schema = json!({ "type": "record", "name": "R", "doc": format!("{version}é\"").repeat(180_000), "fields": [] });
+        let subject = format!("large-{version}");
+        registry
+            .ok(&format!("POST /subjects/{subject}/versions {}", json!({ "schema": schema.to_string() })));
+    }
+    console.ok(r#"POST /v1/client-metrics/subscriptions {"name":"all","configs":{"metrics":"*"}}"#);
+    let payload: Vec<u8> = (0..3000).flat_map(|index| gauge(&format!("m{index:0>90}"), 1.0)).collect();
+    assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
+}
+
+/// Sends one route the largest input, input past each limit, and slow clients, 100 at full `TEST_SCALE`. Returns what it did wrong.
+fn load(service: &Service, method: &str, path: &str, [largest, too_dense]: &[String; 2]) -> Vec<String> {
+    let mut wrong = Vec::new();
+    let mut expect =
+        |what: &str, (status, body): (u16, serde_json::Value), is_right: &dyn Fn(u16, &str) -> bool| {
+            wrong.extend(
+                (!is_right(status, &body.to_string()))
+                    .then(|| format!("{method} {path}, {what}: {status} {:.200}", body.to_string())),
+            );
+        };
+    let long_url = format!("{method} {path}?{}", "a&".repeat(256));
+    expect("a long URL", service.send(&long_url), &|status, body| status == 414 && body.contains("limit of"));
+    let has_body =
+        matches!(method, "POST" | "PUT") && !path.contains("/session") && !path.contains("/transaction/");
+    let slow_clients = |length| -> Vec<_> {
+        storage::sweep::seeds(0..100)
+            .map(|_| stalled(1, service.address, &head(method, path, length)))
+            .collect()
+    };
+    let is_stream = path.starts_with("/v3/");
+    if has_body {
+        let post = |body: &str| service.send(&format!("{method} {path} {body}"));
+        let names_limit = |_: u16, body: &str| body.contains("limit");
+        expect("the largest body", post(largest), &|status, body| {
+            status < 429 && !body.contains("HTTP memory")
+        });
+        expect(
+            "a larger body",
+            post(&format!("{}{largest}", " ".repeat(if is_stream { 1 << 20 } else { 1 }))),
+            &names_limit,
+        );
+        if !path.starts_with("/v1/topics/secret/records") {
+            expect("too many tokens", post(too_dense), &names_limit);
+        }
+        drop(slow_clients(BODY_BYTES_MAX));
+    } else if method == "GET" {
+        let readers = slow_clients(0);
+        let statuses: Vec<u16> = readers.iter().map(status).collect();
+        if statuses.iter().any(|status| *status >= 500) || statuses.iter().all(|status| *status == 429) {
+            wrong.push(format!("{method} {path}, slow readers: {statuses:?}"));
+        }
+    }
+    wrong
+}
+
+#[test]
+fn every_route_stays_within_memory_while_probes_succeed() {
+    let (broker, [registry, proxy, console]) = start();
+    fill(&broker, &registry, &console);
+    let guid = registry.ok("GET /schemas/ids/1")["guid"].clone();
+    let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
+    let proxy = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
+    let bodies = [dense_json(33_000, BODY_BYTES_MAX), dense_json(300_000, 3 << 20)];
+    let routes_done = AtomicUsize::new(0);
+    let wrong = std::thread::scope(|scope| {
+        let loads = scope.spawn(|| {
+            let mut wrong = Vec::new();
+            for (service, table) in
+                [(&console, ADMIN), (&console, CONSOLE), (&proxy, PROXY), (&registry, REGISTRY)]
+            {
+                let table = table
+                    .replace("/2/", "/1/")
+                    .replace("GUID", guid.as_str().unwrap())
+                    .replace("CLUSTER", cluster.as_str().unwrap());
+                for line in table.lines().filter(|line| !line.trim().is_empty()) {
+                    let words: Vec<&str> = line.split_whitespace().collect();
+                    wrong.extend(load(service, words[1], words[2], &bodies));
+                    wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") == 0.0);
+                    routes_done.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            wrong
+        });
+        while !loads.is_finished() {
+            let before = routes_done.load(Ordering::Relaxed);
+            wait_until(|| {
+                assert_eq!(
+                    ["/health/live", "/health/ready"].map(|probe| broker.http_get(probe).0),
+                    [200, 200]
+                );
+                loads.is_finished() || routes_done.load(Ordering::Relaxed) > before
+            });
+        }
+        loads.join().unwrap()
+    });
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let peak = broker.peak_resident_bytes();
+    eprintln!("PEAK {}", peak >> 20);
+    assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
+}
+
+#[test]
+fn a_streamed_list_has_the_same_schemas_as_single_lookups() {
+    let (broker, [registry, _, console]) = start();
+    fill(&broker, &registry, &console);
+    let all = registry.ok("GET /schemas");
+    assert_eq!(all.as_array().unwrap().len(), 11);
+    assert!(all[9] == registry.ok("GET /subjects/large-9/versions/1"));
+    assert!(all == console.ok("GET /v1/registry/schemas"));
+    let page = console.ok("GET /metrics/clients");
+    assert_eq!(
+        page.as_str().unwrap().lines().filter(|line| line.starts_with("kafka_client_m")).count(),
+        3000
+    );
+}
+
+#[test]
+fn a_record_that_expands_beyond_the_limit_is_named_and_can_be_skipped() {
+    let (broker, [_, proxy, console]) = start();
+    produce(&broker, Compression::None, b"first", 500_000);
+    produce(&broker, Compression::Gzip, b"", 1_000_000);
+    produce(&broker, Compression::Zstd, &vec![0; 30 << 20], 0);
+    produce(&broker, Compression::None, b"last", 0);
+    console.expect(
+        r#"GET /v1/topics/secret/records/0/0 => {"more_headers":490000}
+           GET /v1/topics/secret/records/0/1 => {"more_headers":990000}
+           GET /v1/topics/secret/records/0/2 => !413 limit of 24 MiB
+           GET /v1/topics/secret/records?offset=2 => {"records":[{"offset":3}],"errors":[{"partition":0}]}"#,
+    );
+    proxy.expect(
+        r#"GET /v1/topics/secret/records?from=0:1 => !413 offset 1 of secret-0
+           GET /v1/topics/secret/records?from=0:2 => !413 offsets 2 to 2 of secret-0
+           GET /v1/topics/secret/records?from=0:3 => {"records":[{"value":"last"}]}"#,
+    );
+    let mut page = String::new();
+    proxy.open("GET /v1/topics/secret/records").1.read_to_string(&mut page).unwrap();
+    assert_eq!(page.matches(r#"{"name":"","value":null}"#).count(), 500_000);
+    assert!(broker.peak_resident_bytes() <= MEMORY_BYTES);
+}
+
+#[test]
+fn idle_connections_give_way_to_new_ones() {
+    let (broker, [registry, proxy, console]) = start();
+    for (service, pool, path, count) in [
+        (&console, "console", "/health/live", 300),
+        (&registry, "schema-registry", "/subjects", 1600),
+        (&proxy, "http-proxy", "/topics", 1600),
+    ] {
+        let mut other = stalled(2, service.address, "");
+        let idle: Vec<_> = (0..count).map(|_| stalled(1, service.address, "G")).collect();
+        service.ok(&format!("GET {path}"));
+        other.write_all(head("GET", path, 0).as_bytes()).unwrap();
+        assert_eq!(status(&other), 200, "another address has kept its connection");
+        assert!(pool_metric(&broker, "broker_http_rejections_total", &format!("{pool}-connections")) > 0.0);
+        drop(idle);
+    }
+}
+
+#[test]
+fn stalled_requests_leave_room_for_probes_and_other_addresses() {
+    let (broker, [_, proxy, console]) = start();
+    let uploads: Vec<_> =
+        (0..200).map(|_| stalled(1, console.address, &head("POST", "/v1/topics", 100))).collect();
+    wait_until(|| console.send("GET /v1/topics").0 == 429);
+    let idle: Vec<_> = (0..300).map(|_| stalled(1, console.address, "G")).collect();
+    assert_eq!([broker.http_get("/health/live").0, broker.http_get("/metrics").0], [200, 200]);
+    drop((uploads, idle));
+
+    produce(&broker, Compression::None, &[1; 1 << 20], 0);
+    let read = head("GET", "/v1/topics/secret/records", 0);
+    let readers: Vec<_> = (0..30).map(|_| stalled(2, proxy.address, &read)).collect();
+    assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&429));
+    proxy.expect(r#"GET /v1/topics/secret/records => {"records":[{"offset":0}]}"#);
+}
+
+#[test]
+fn wrong_passwords_do_not_delay_another_login() {
+    const GUESSES: usize = 400;
+    let (deployment, [registry, ..]) = super::routes::start();
+    let node = deployment.node(super::deployment::Node::SecuredBroker);
+    let guesses: Vec<_> = (0..GUESSES)
+        .map(|guess| registry.as_user("admin", &guess.to_string()).write("GET /subjects"))
+        .collect();
+    wait_until(|| pool_metric(node, "broker_http_pool_usage_ratio", "logins") == 1.0);
+    registry.as_user("alice", super::deployment::PASSWORD).ok("GET /subjects");
+    let is_waiting = |guess: &&BufReader<TcpStream>| {
+        guess.get_ref().set_nonblocking(true).unwrap();
+        guess.get_ref().peek(&mut [0]).is_err()
+    };
+    assert!(
+        guesses.iter().filter(is_waiting).count() > 8,
+        "the login has overtaken more than those in progress"
+    );
+}
+
+#[test]
+fn a_user_without_permissions_is_denied_before_the_body_is_read() {
+    let (_deployment, [registry, proxy, console]) = super::routes::start();
+    let mut wrong = Vec::new();
+    for (service, table) in [(&registry, REGISTRY), (&console, CONSOLE), (&proxy, PROXY)] {
+        let alice = service.as_user("alice", super::deployment::PASSWORD);
+        let alice = if table == PROXY {
+            alice.with("Content-Type: application/vnd.kafka.json.v2+json")
+        } else {
+            alice
+        };
+        for line in table.lines().filter(|line| !line.contains("CLUSTER")) {
+            let ["-", method @ ("POST" | "PUT"), path, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+            else {
+                continue;
+            };
+            let (status, body) = alice.send(&format!("{method} {path} {{not JSON"));
+            wrong.extend((status != 403).then(|| format!("{method} {path}: {status} {body}")));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
