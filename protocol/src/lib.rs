@@ -10,6 +10,7 @@
 //! - [`client`]: what clients make of Metadata, and ask in the same way;
 //! - [`crypto`]: hashes and MACs;
 //! - [`duration`]: ISO 8601 durations in configs;
+//! - [`escape`], [`redact`]: text without control characters, and without secrets;
 //! - [`otlp`]: the metrics that clients push;
 //! - [`partitioner`]: which partition a key belongs to;
 //! - [`properties`]: Java's properties files; [`providers`]: references in their values; [`jaas`]: login configuration;
@@ -39,5 +40,6 @@ pub mod zookeeper;
 pub use api::ApiKey;
 pub use error::ErrorCode;
 pub use protocol_records::{compression, error, message_set, records};
+pub use protocol_text::{escape, redact};
 pub use uuid_text::{parse_uuid_text, uuid_text};
 pub use wire::{DecodeError, Decoder, EncodeError, Encoder, Message, Records, Request, TaggedFields};

@@ -2,6 +2,8 @@
 
 use std::net::Ipv6Addr;
 
+use crate::redact;
+
 /// Where brokers listen for clients unless they are told otherwise.
 const DEFAULT_PORT: u16 = 9092;
 /// What may stand in front of `://` and needs more than a plain connection; any other word is a listener's name.
@@ -16,7 +18,12 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Ok(String::new());
     }
+    if text.contains('@') {
+        return Err("a broker address cannot have a user or password: set them in the --command-config file"
+            .to_owned());
+    }
     let wrong = || {
+        let text = redact::rejected(text);
         format!(
             "invalid broker address '{text}': expected host:port, [IPv6 address]:port or host (default port {DEFAULT_PORT})"
         )
@@ -105,6 +112,7 @@ mod tests {
             assert!(parse_address(text).is_err_and(|reason| reason.contains("host:port")), "{text}");
         }
         assert!(parse_address("ssl://a:9093").is_err_and(|reason| reason.contains("security.protocol=SSL ")));
+        assert!(parse_address("ssl://ann:hunter2@a:9093").is_err_and(|reason| !reason.contains("hunter2")));
         assert!(parse_address("https://a").is_err_and(|reason| reason.contains("unsupported scheme https")));
     }
 }

@@ -1,6 +1,6 @@
 //! Text between people and command lines: files as editors, spreadsheets and other systems save them, and names that are printed.
 
-use std::borrow::Cow;
+pub use crate::escape::{is_unprintable, printable};
 
 /// What UTF-8 files begin with that some editors save.
 const UTF_8_MARK: &[u8] = b"\xEF\xBB\xBF";
@@ -69,27 +69,6 @@ fn utf_8(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// A text from elsewhere as it may stand in a line for people: what would end the line, steer a terminal or turn the text around is written as `\n`, `\u{1b}` …
-pub fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_unprintable) {
-        return text.into();
-    }
-    let mut shown = String::with_capacity(text.len() + 8);
-    for char in text.chars() {
-        match is_unprintable(char) {
-            true => shown.extend(char.escape_default()),
-            false => shown.push(char),
-        }
-    }
-    shown.into()
-}
-
-/// Control characters, separators of lines and paragraphs, and marks that change the direction of writing.
-pub fn is_unprintable(char: char) -> bool {
-    char.is_control()
-        || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,13 +96,5 @@ mod tests {
         assert!(decode(b"a\nb\xfc\n").is_err_and(|reason| reason.starts_with("line 2 is not valid UTF-8")));
         assert!(decode(b"a\0b\0").is_err_and(|reason| reason.contains("UTF-16")));
         assert!(decode(b"\xFF\xFEa").is_err_and(|reason| reason.contains("UTF-16")));
-    }
-
-    #[test]
-    fn names_cannot_steer_a_terminal_nor_end_a_line() {
-        assert_eq!(printable("billing é 日本\\n"), "billing é 日本\\n");
-        assert_eq!(printable("a\nb\r\tc"), "a\\nb\\r\\tc");
-        assert_eq!(printable("\u{1b}[2Jx\u{9b}\u{7f}"), "\\u{1b}[2Jx\\u{9b}\\u{7f}");
-        assert_eq!(printable("a\u{202e}b"), "a\\u{202e}b");
     }
 }

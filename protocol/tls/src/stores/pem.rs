@@ -29,7 +29,7 @@ pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String>
         let (label, rest) = section.split_once("-----").ok_or("a PEM header is incomplete")?;
         let der = || {
             let (body, _) =
-                rest.split_once("-----END ").ok_or_else(|| format!("a {label} has no END line"))?;
+                rest.split_once("-----END ").ok_or_else(|| format!("a {label} has no END line; in a properties file, end all lines before it with a backslash"))?;
             if body.contains("DEK-Info:") {
                 return Err("the key has OpenSSL's legacy encryption; convert it with: openssl pkcs8 -topk8 -in KEY -out NEW".to_owned());
             }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 
+use protocol::redact;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -24,7 +25,7 @@ pub enum Source<'a> {
 impl fmt::Display for Source<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::File(setting, path) => write!(f, "{setting} {}", path.display()),
+            Source::File(setting, path) => write!(f, "{setting} {}", redact::path(path)),
             Source::Inline(setting, _) => f.write_str(setting),
         }
     }

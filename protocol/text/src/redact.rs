@@ -1,0 +1,257 @@
+//! Hides secrets in settings that are not meant to hold one, and in the messages that quote them.
+//!
+//! A secret is recognized by its form. The less a caller needs the text, the more is hidden:
+//!
+//! | function | also hides |
+//! |---|---|
+//! | [`message`] | PEM private keys, and the credentials in URLs |
+//! | [`value`] | options such as `password="…"` |
+//! | [`rejected`] | `USER:PASSWORD@`, and what looks like a random key or a token |
+//! | [`path`] | the name of a missing file, unless it looks like a path |
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::Path;
+
+/// What is shown in place of a secret.
+pub const HIDDEN: &str = "[hidden]";
+
+/// Parts of the names of query parameters that hold credentials.
+const SECRET_PARAMETERS: [&str; 7] = ["auth", "credential", "key", "pass", "secret", "sig", "token"];
+/// Parts of the names of options that do, in JAAS configuration, environment files and Azure's connection strings.
+const SECRET_OPTIONS: [&str; 4] = ["password", "secret", "accountkey", "user_"];
+/// Longer than a cluster id or a topic id.
+const KEY_CHARACTERS_MIN: usize = 24;
+
+/// An error message or a log line.
+pub fn message(text: &str) -> String {
+    without_url_credentials(&without_private_keys(text))
+}
+
+/// The value of a setting.
+pub fn value(text: &str) -> String {
+    let text = message(text);
+    let is_secret = |equals: &usize| {
+        let before = text[..*equals].trim_end();
+        let name = before.rsplit(|char: char| !char.is_alphanumeric() && !"_.-@".contains(char)).next();
+        contains_any(name.unwrap_or_default(), &SECRET_OPTIONS)
+    };
+    match text.match_indices('=').map(|(position, _)| position).find(is_secret) {
+        Some(equals) => format!("{}={HIDDEN}", &text[..equals]),
+        None => text,
+    }
+}
+
+/// A value or a name that is invalid where it was given.
+pub fn rejected(text: &str) -> String {
+    if is_random_key(text.trim()) {
+        return HIDDEN.to_owned();
+    }
+    let text = value(text);
+    let start = text.find("://").map_or(0, |scheme| scheme + 3);
+    let has_password = text[start..].split_once('@').is_some_and(|(login, _)| login.contains(':'));
+    match text.rfind('@').filter(|_| has_password) {
+        Some(at) => format!("{}{HIDDEN}{}", &text[..start], &text[at..]),
+        None => text,
+    }
+}
+
+/// The path of a file with secrets, in place of which people give the secret itself.
+pub fn path(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let may_exist =
+        path.symlink_metadata().err().is_none_or(|error| error.kind() == ErrorKind::PermissionDenied);
+    let has_extension = path.extension().and_then(|extension| extension.to_str()).is_some_and(|extension| {
+        extension.starts_with(|char: char| char.is_ascii_lowercase())
+            && extension.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    });
+    let has_directory = ["/", "./", "../", "~/", "$"].iter().any(|start| text.starts_with(start))
+        && text.contains('/')
+        || path.parent().is_some_and(Path::is_dir);
+    let is_path = (has_extension || has_directory) && !text.contains('\n') && rejected(&text) == text;
+    if may_exist || is_path { text.into_owned() } else { HIDDEN.to_owned() }
+}
+
+/// The message of a command-line parser without the secrets in `arguments`; `None` if it quotes none.
+pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsString>) -> Option<String> {
+    let mut shown = text.to_owned();
+    for argument in arguments {
+        let argument = argument.to_string_lossy();
+        let option = argument.strip_prefix("--").and_then(|option| option.split_once('='));
+        let given = option.map_or(&*argument, |(_, given)| given);
+        // The parser quotes only the invalid item of a list.
+        for part in std::iter::once(given).chain(given.split(',')).filter(|part| !part.is_empty()) {
+            shown = shown.replace(part, &rejected(part));
+        }
+    }
+    Some(message(&shown)).filter(|shown| shown != text)
+}
+
+/// `line 3, column 7: REASON`, for a parser whose own message would quote the line. `span` is in bytes.
+pub fn syntax_error(source: &str, span: Option<Range<usize>>, reason: &str) -> String {
+    let Some(span) = span else { return reason.to_owned() };
+    let before = &source[..source.floor_char_boundary(span.start)];
+    let line = 1 + before.matches('\n').count();
+    let column = 1 + before.chars().rev().take_while(|char| *char != '\n').count();
+    format!("line {line}, column {column}: {reason}")
+}
+
+/// Whether the text has only the characters of base64.
+pub fn is_base64(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
+}
+
+fn contains_any(name: &str, parts: &[&str]) -> bool {
+    let name = name.to_ascii_lowercase();
+    parts.iter().any(|part| name.contains(part))
+}
+
+/// Hexadecimal digits, a JWT, or base64. Two fifths of random base64 are capitals, and as many are small letters.
+fn is_random_key(text: &str) -> bool {
+    let is_frequent = |class: fn(&u8) -> bool| text.bytes().filter(class).count() * 6 > text.len();
+    let is_encoded = text.split(['\r', '\n', '-', '_']).all(is_base64)
+        && is_frequent(u8::is_ascii_uppercase)
+        && is_frequent(u8::is_ascii_lowercase);
+    let is_hexadecimal =
+        text.bytes().all(|byte| byte.is_ascii_hexdigit()) && !text.bytes().all(|byte| byte.is_ascii_digit());
+    text.len() >= KEY_CHARACTERS_MIN && (is_encoded || is_hexadecimal || text.starts_with("eyJ"))
+}
+
+fn without_private_keys(text: &str) -> String {
+    const LABEL_END: &str = "PRIVATE KEY-----";
+    let (mut shown, mut rest) = (String::new(), text);
+    while let Some(begin) = rest.find("-----BEGIN ") {
+        let (before, section) = rest.split_at(begin);
+        let (header, body) = section.split_at(section[5..].find("-----").map_or(5, |end| end + 10));
+        shown.push_str(before);
+        if !header.ends_with(LABEL_END) {
+            shown.push_str(header);
+            rest = body;
+            continue;
+        }
+        shown.push_str(HIDDEN);
+        let is_body =
+            |char: char| char.is_ascii_alphanumeric() || char.is_whitespace() || "+/=\\".contains(char);
+        rest = match body.split_once(LABEL_END).filter(|(key, _)| key.contains("-----END ")) {
+            Some((_, after)) => after,
+            None => body.trim_start_matches(is_body),
+        };
+    }
+    shown + rest
+}
+
+fn without_url_credentials(text: &str) -> String {
+    let mut parts = text.split("://");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let ends = |(position, char): &(usize, char)| {
+            char.is_whitespace() || *char == '"' && !part[..*position].ends_with('\\')
+        };
+        let (url, after) = part.split_at(part.char_indices().find(ends).map_or(part.len(), |(end, _)| end));
+        shown.push_str("://");
+        // A password may have a slash that is not percent-encoded, as AWS keys do.
+        let has_login = url.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
+        let address = match url.rfind('@').filter(|_| has_login) {
+            Some(at) => {
+                shown.push_str(HIDDEN);
+                &url[at..]
+            }
+            None => url,
+        };
+        for (index, parameter) in address.split_inclusive(['?', '&']).enumerate() {
+            match parameter
+                .split_once('=')
+                .filter(|(name, _)| index > 0 && contains_any(name, &SECRET_PARAMETERS))
+            {
+                Some((name, _)) => {
+                    shown.extend([name, "=", HIDDEN, if parameter.ends_with('&') { "&" } else { "" }])
+                }
+                None => shown.push_str(parameter),
+            }
+        }
+        shown.push_str(after);
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
+
+    #[test]
+    fn a_message_loses_private_keys_and_url_credentials() {
+        for (text, shown) in [
+            ("at https://ann:p@ss@idp/keys: refused", "at https://[hidden]@idp/keys: refused"),
+            ("s3://AKIA:a/b?c@bucket/x", "s3://[hidden]@bucket/x"),
+            ("A://a:1,B://token@b:2", "A://a:1,B://[hidden]@b:2"),
+            (r#""https://a:b\"c@d" a@b"#, r#""https://[hidden]@d" a@b"#),
+            ("GET https://a/b?sv=1&sig=x%3D&p=2 failed", "GET https://a/b?sv=1&sig=[hidden]&p=2 failed"),
+            (
+                "a -----BEGIN EC PRIVATE KEY-----\nDEK-Info: x\nAA==\n-----END EC PRIVATE KEY-----: b",
+                "a [hidden]: b",
+            ),
+            (r#""-----BEGIN PRIVATE KEY-----\nAA/A AA" is invalid"#, r#""[hidden]" is invalid"#),
+        ] {
+            assert_eq!(message(text), shown);
+            assert_eq!(message(shown), shown);
+        }
+    }
+
+    #[test]
+    fn ordinary_values_are_unchanged() {
+        for text in [
+            "PLAINTEXT://a:1,SSL://[::1]:2",
+            "1@a:9093,2@b:9093",
+            "file:///srv/a@b/keys.json",
+            "https://idp/keys?appid=7",
+            "RULE:^CN=(.*?),OU=.*$/$1/",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "5L6g3nShT-eMCtK--X86sw",
+            "99999999999999999999999999",
+            "-----BEGIN CERTIFICATE-----AAAA-----END CERTIFICATE-----",
+            "-----BEGIN é",
+        ] {
+            assert_eq!(rejected(text), text);
+        }
+    }
+
+    #[test]
+    fn a_rejected_value_loses_all_that_looks_like_a_secret() {
+        for (text, shown) in [
+            ("M required username=\"a\" password = \"b\";", "M required username=\"a\" password =[hidden]"),
+            ("user_ann=\"b\"", "user_ann=[hidden]"),
+            ("ann:b@host:9092", "[hidden]@host:9092"),
+            ("https://ann:b c@host", "https://[hidden]@host"),
+            (KEY, HIDDEN),
+            ("00112233445566778899aabbccddeeff", HIDDEN),
+            ("eyJhbGciOiJIUzI1NiJ9.e30.abc", HIDDEN),
+        ] {
+            assert_eq!(rejected(text), shown);
+        }
+    }
+
+    #[test]
+    fn a_missing_file_is_named_only_if_it_looks_like_a_path() {
+        for text in ["/etc/broker/no-such-file", "missing.p12", "./missing", "src/missing", "src"] {
+            assert_eq!(path(Path::new(text)), text);
+        }
+        for text in ["hunter2", "hunter/2", "Hunter.2", KEY, &format!("/{KEY}"), "a\nb.pem"] {
+            assert_eq!(path(Path::new(text)), HIDDEN, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_usage_error_changes_only_if_it_quotes_a_secret() {
+        let shown = |text, argument: &str| usage_error(text, &mut [argument.into()].into_iter());
+        assert_eq!(shown("invalid 'a:b@c'", "--bootstrap=d,a:b@c").as_deref(), Some("invalid '[hidden]@c'"));
+        assert_eq!(shown("invalid 'a:b'", "a:b"), None);
+    }
+
+    #[test]
+    fn a_syntax_error_counts_lines_and_characters() {
+        assert_eq!(syntax_error("a = 1\né = b", Some(11..12), "bad"), "line 2, column 5: bad");
+        assert_eq!(syntax_error("a", Some(9..9), "bad"), "line 1, column 2: bad");
+    }
+}
