@@ -2,8 +2,10 @@
 //!
 //! A logger is named like a module path (`broker::net`), or `root` for everything that no other logger stands for. Changes do not survive a restart, as in Kafka.
 //! Lines that repeat are counted instead of written: `repeats`. Names of loggers that have moved are understood: `aliases`.
+//! No value can end its line or control a terminal: `fields`.
 
 mod aliases;
+mod fields;
 mod repeats;
 
 use std::collections::BTreeMap;
@@ -11,10 +13,12 @@ use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
+use protocol_text::escape::EscapingWriter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use fields::EscapedFields;
 use repeats::{LeaveOut, Repeats};
 
 const LOGGER: &str = "broker::process::logging";
@@ -72,9 +76,13 @@ pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
         }};
     }
     let reload: Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync> = match is_json {
-        true => install!(builder.json().flatten_event(true)),
-        false if under_journald => install!(builder.with_ansi(false).without_time()),
-        false => install!(builder.with_ansi(std::io::stderr().is_terminal())),
+        true => {
+            install!(builder.json().flatten_event(true).with_writer(|| EscapingWriter(std::io::stderr())))
+        }
+        false if under_journald => {
+            install!(builder.fmt_fields(EscapedFields).with_ansi(false).without_time())
+        }
+        false => install!(builder.fmt_fields(EscapedFields).with_ansi(std::io::stderr().is_terminal())),
     };
     let levels = Mutex::new(Levels::new(directives));
     // Logging is started once; a second subscriber would have been refused above.
