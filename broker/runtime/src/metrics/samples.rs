@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use protocol_text::escape::printable;
+
 use super::Histogram;
 
 /// Values by name and labels. Merging adds values of the same name and labels, so a value per shard carries the label `shard`.
@@ -57,7 +59,7 @@ impl Samples {
     ) {
         let mut text = String::new();
         for (label, value) in labels {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let value = escape_label(value);
             let _ = write!(text, "{}{label}=\"{value}\"", if text.is_empty() { "" } else { "," });
         }
         let family = self.families.entry(name.to_owned()).or_insert_with(|| Family {
@@ -96,6 +98,12 @@ impl Samples {
         }
         text
     }
+}
+
+/// The format can escape no control character but the line feed. The others become text such as `\u{1b}`, which keeps series apart.
+fn escape_label(value: &str) -> String {
+    let lines = value.split('\n').map(|line| printable(line).replace('\\', "\\\\").replace('"', "\\\""));
+    lines.collect::<Vec<_>>().join("\\n")
 }
 
 fn write_summary(

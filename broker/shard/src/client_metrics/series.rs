@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::escape::is_unprintable;
 use protocol::otlp::Point;
 
 const NAME_PREFIX: &str = "kafka_client_";
@@ -43,7 +44,7 @@ impl SeriesKey {
 /// `a="1",b="2"`
 pub(super) fn format_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let label = |(name, value): (&str, &str)| {
-        let escaped = value.replace('\\', r"\\").replace('"', "\\\"").replace(char::is_control, "\u{fffd}");
+        let escaped = value.replace('\\', r"\\").replace('"', "\\\"").replace(is_unprintable, "\u{fffd}");
         format!("{name}=\"{escaped}\"")
     };
     labels.map(label).collect::<Vec<_>>().join(",")
@@ -67,9 +68,14 @@ mod tests {
 
     #[test]
     fn names_and_labels_cannot_break_out_of_their_series() {
-        let attributes =
-            [("a.b", "1"), ("a-b", "\\\"} 1\nup"), ("client-id", "x"), ("__name__", "up"), ("empty", "")]
-                .map(|(key, value)| (key, value.into()));
+        let attributes = [
+            ("a.b", "1"),
+            ("a-b", "\\\"} 1\nup\u{202e}"),
+            ("client-id", "x"),
+            ("__name__", "up"),
+            ("empty", ""),
+        ]
+        .map(|(key, value)| (key, value.into()));
         let point = Point {
             name: "org.apache.kafka.a{\n",
             is_counter: false,
@@ -81,7 +87,7 @@ mod tests {
         assert_eq!(&*key.name, "kafka_client_a__");
         assert_eq!(
             key.labels.replace('\u{fffd}', "?"),
-            r#"a_b="\\\"} 1?up",exported___name__="up",exported_client_id="x""#
+            r#"a_b="\\\"} 1?up?",exported___name__="up",exported_client_id="x""#
         );
         assert_eq!(SeriesKey::of(&Point { name: &"n".repeat(TEXT_BYTES_MAX), ..point }), None);
     }
