@@ -16,6 +16,7 @@ use broker_oauth::jwk::{KeySet, SymmetricKeys};
 use broker_runtime::metrics::Samples;
 use kafka_tls::stores::{self, trusted_certificates};
 use percent_encoding::percent_decode_str;
+use protocol::redact;
 use rustls::crypto::aws_lc_rs;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
@@ -81,7 +82,7 @@ fn file_path(rest: &str) -> PathBuf {
 }
 
 fn wrong(url: &str, problem: &str) -> String {
-    format!("sasl_oauthbearer_jwks_endpoint_url {url}: {problem}")
+    format!("sasl_oauthbearer_jwks_endpoint_url {}: {problem}", redact::rejected(url))
 }
 
 /// The present keys; none if no tokens are taken. All shards look here, at logins only.
@@ -159,12 +160,13 @@ impl KeysInUse {
     fn fetch(&self, config: &Config, url: &str) -> bool {
         match ask(config, url) {
             Ok(found) => {
-                broker_log::info!(url, keys = found.usable(), "fetched the JWKS");
+                broker_log::info!(url = redact::rejected(url), keys = found.usable(), "fetched the JWKS");
                 warn_if_unusable(&found);
                 self.set(TokenKeys::new(config.claim_rules(), found));
                 true
             }
             Err(error) => {
+                let (url, error) = (redact::rejected(url), redact::message(&error));
                 broker_log::error!(url, error, "cannot fetch the JWKS; keeping the previous keys");
                 self.failed_fetches.fetch_add(1, Ordering::Relaxed);
                 false

@@ -43,7 +43,10 @@ async fn respond(
     if own.trim().trim_end_matches('/') != url.trim().trim_end_matches('/') {
         return Err(Refusal(
             ErrorCode::INVALID_REQUEST,
-            format!("The nodes must be started with that remote_url, but it is {own}."),
+            format!(
+                "The nodes must be started with that remote_url, but it is {}.",
+                protocol::redact::value(own)
+            ),
         ));
     }
     let options = RestoreOptions {
