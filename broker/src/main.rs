@@ -11,7 +11,8 @@ use broker_config::{Flags, LogFormat, example, read, read_all};
 use broker_engine::node::Error;
 use broker_log::subscriber as logging;
 use broker_runtime::{self as runtime, Allocator};
-use clap::Parser;
+use protocol::escape::printable_lines;
+use protocol::redact;
 
 const LOGGER: &str = "broker";
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -23,11 +24,12 @@ fn main() -> ExitCode {
     runtime::memory::tune_allocator();
     runtime::abort_on_panic();
     forbid_core_files();
-    let flags = Flags::parse();
+    create_private_files();
+    let flags = Flags::of_process();
     match run(&flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("broker: {error}");
+            eprintln!("broker: {}", printable_lines(&redact::message(&error.to_string())));
             ExitCode::FAILURE
         }
     }
@@ -41,6 +43,12 @@ fn forbid_core_files() {
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
 }
 
+/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their mode.
+fn create_private_files() {
+    // SAFETY: takes no pointers, and cannot fail.
+    unsafe { libc::umask(0o077) };
+}
+
 fn run(flags: &Flags) -> Result<(), Error> {
     if flags.schema_worker {
         return broker_http::run_schema_worker()
@@ -48,7 +56,9 @@ fn run(flags: &Flags) -> Result<(), Error> {
     }
     let (file, overrides) = (flags.config.as_deref(), flags.overrides());
     if flags.print_config {
-        print!("{}", example::file(&read(file, std::env::vars_os(), &overrides)?));
+        let mut loaded = read(file, std::env::vars_os(), &overrides)?;
+        loaded.merged.config.hide_misplaced_secrets();
+        print!("{}", example::file(&loaded));
         return Ok(());
     }
     let loaded = read_all(file, std::env::vars_os(), &overrides)?;
@@ -60,7 +70,9 @@ fn run(flags: &Flags) -> Result<(), Error> {
     let zookeeper = connect.and_then(|connect| Some((port_of(connect)?, chroot_of(connect))));
     let elsewhere = connect.filter(|_| zookeeper.is_none());
     let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
+    let notes: Vec<String> = notes.iter().map(|note| redact::message(note)).collect();
     let Merged { mut config, origins } = loaded.merged;
+    config.hide_misplaced_secrets();
     if let Some(path) = &config.sasl_kerberos_config {
         // SAFETY: no other thread exists yet.
         unsafe { std::env::set_var("KRB5_CONFIG", path) };
@@ -95,7 +107,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
     };
     if let Some(connect) = elsewhere.filter(|_| !config.is_clustered() && !config.cluster_standalone) {
         broker_log::warn!(
-            { zookeeper.connect = connect },
+            { zookeeper.connect = redact::rejected(connect) },
             "running standalone; to form a cluster across machines, give all nodes controller.quorum.voters=ID@HOST:PORT,… and the same \
              cluster.secret.file=FILE (create it with: head -c 32 /dev/urandom | base64 > FILE)"
         );

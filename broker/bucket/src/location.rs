@@ -9,6 +9,7 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use protocol::redact;
 
 use crate::credentials::{AWS, AZURE, GOOGLE};
 
@@ -39,7 +40,8 @@ pub(crate) struct Connection {
 
 impl Location<'_> {
     pub(crate) fn connect(&self) -> Result<Connection, String> {
-        let invalid = |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", self.url);
+        let invalid =
+            |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", redact::rejected(self.url));
         let (scheme, rest) = self.url.split_once("://").unwrap_or_default();
         if scheme == "file" && rest.starts_with('/') {
             // Creating it would hide a file system that is not mounted.
@@ -137,7 +139,10 @@ impl Location<'_> {
             {
                 Ok(scheme == "http")
             }
-            _ => Err(format!("remote_endpoint = {endpoint}: expected an http:// or https:// URL")),
+            _ => Err(format!(
+                "remote_endpoint = {}: expected an http:// or https:// URL",
+                redact::rejected(endpoint)
+            )),
         }
     }
 }

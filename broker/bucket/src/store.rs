@@ -1,7 +1,8 @@
 //! Runs the requests of the shards on threads of its own.
 
 use std::error::Error;
-use std::os::unix::fs::FileExt;
+use std::fs::Permissions;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt};
+use protocol::redact;
 use storage::remote::{Bucket, Checksummed, Pending, RemoteError, Upload};
 use tokio::runtime::{Builder, Runtime};
 
@@ -19,6 +21,10 @@ use crate::writer::Writer;
 
 /// The directory in which each node announces itself before it writes anything else.
 const NODES: &str = "nodes";
+/// The directories whose objects hold records, znodes or credentials.
+const PRIVATE_DIRECTORIES: [&str; 3] = ["chunks", "packs", "points"];
+/// The permission bits of the group and of others.
+const NOT_OWNER: u32 = 0o077;
 const NICE: i32 = 10;
 /// In a directory, `object_store` writes a new object under this suffix, and hides it from listings.
 const STAGING_SUFFIX: &str = "#1";
@@ -46,6 +52,19 @@ impl ObjectBucket {
         let Connection { store, checksummed, prefix } = location.connect()?;
         let writer = Arc::new(Writer::new(Arc::clone(&store), checksummed));
         Ok(ObjectBucket { store, writer, prefix, keys, root })
+    }
+
+    /// In a directory, removes other users' access to existing data. The umask protects new objects. The error names the path.
+    pub fn restrict_to_owner(&self) -> Result<(), String> {
+        let Some(root) = &self.root else { return Ok(()) };
+        for path in PRIVATE_DIRECTORIES.map(|name| root.join(name)) {
+            let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode());
+            if mode & NOT_OWNER != 0 {
+                std::fs::set_permissions(&path, Permissions::from_mode(mode & !NOT_OWNER))
+                    .map_err(|error| format!("{}: {error}", path.display()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must precede any request.
@@ -95,14 +114,14 @@ fn run<T: Send + 'static>(
     })
 }
 
-/// One line, with the root cause that HTTP clients leave out.
+/// One line, with the root cause that HTTP clients leave out. A URL in it may have a signature, which is hidden.
 pub(crate) fn describe(error: &dyn Error) -> String {
     let text = error.to_string();
     let root =
         std::iter::successors(error.source(), |error| (*error).source()).last().map(ToString::to_string);
     let text =
         root.filter(|root| !text.contains(root)).map_or(text.clone(), |root| format!("{text}: {root}"));
-    text.chars().take(1_000).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    redact::message(&text).chars().take(1_000).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 impl Bucket for ObjectBucket {

@@ -1,10 +1,13 @@
 //! The commented configuration file: made from the settings' documentation, so that it is never out of date.
 //!
 //! What was given is in force in it and says where it comes from; the rest stands there with its default, commented out. So it shows a configuration, and it is one.
+//! Only secrets are missing from it.
 
 use std::fmt::Write;
 
 use coord::config::broker::topic_default_names;
+use protocol::escape::is_unprintable;
+use protocol::redact;
 
 use crate::settings::SETTINGS;
 use crate::settings::secrets::{HIDDEN, is_secret};
@@ -25,7 +28,10 @@ pub fn file(loaded: &Loaded) -> String {
         for line in setting.doc {
             let _ = writeln!(text, "#{line}");
         }
-        let value = (setting.get)(config);
+        let value = match (setting.text)(config).map(|text| (redact::value(&text), text)) {
+            Some((shown, text)) if shown != text => quoted(&shown),
+            _ => (setting.get)(config),
+        };
         let _ = match given(setting.name) {
             Some(origin) => writeln!(text, "{} = {value}  # {origin}", setting.name),
             None => writeln!(text, "#{} = {value}", setting.name),
@@ -38,7 +44,7 @@ pub fn file(loaded: &Loaded) -> String {
         let name = format!("listener_name_{name}");
         let origin = given(&name).unwrap_or_default();
         let value = if is_secret(&name) && !value.is_empty() { HIDDEN } else { value };
-        let _ = writeln!(text, "{name} = {}  # {origin}", quoted(value));
+        let _ = writeln!(text, "{name} = {}  # {origin}", quoted(&redact::value(value)));
     }
     text.push_str(
         "\n# Topic config defaults, under Kafka's names. They apply to topics that do not override them:\n",
@@ -48,7 +54,12 @@ pub fn file(loaded: &Loaded) -> String {
     for name in names {
         let _ = match config.topic_defaults.get(name) {
             Some(value) => {
-                writeln!(text, "{name} = {}  # {}", quoted(value), given(name).unwrap_or_default())
+                writeln!(
+                    text,
+                    "{name} = {}  # {}",
+                    quoted(&redact::value(value)),
+                    given(name).unwrap_or_default()
+                )
             }
             None => writeln!(text, "#   {name}"),
         };
@@ -70,7 +81,7 @@ fn quoted(text: &str) -> String {
 
 /// Names of files may have line ends, and comments may not.
 fn one_line(text: &str) -> String {
-    text.replace(char::is_control, "?")
+    text.replace(is_unprintable, "?")
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use protocol::redact;
 
 /// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
@@ -75,6 +76,16 @@ fn name_and_value(text: &str) -> Result<(String, String), String> {
 }
 
 impl Flags {
+    /// The flags of this process. An error, which exits, quotes no secret.
+    pub fn of_process() -> Flags {
+        Flags::try_parse().unwrap_or_else(|error| {
+            let redacted = redact::usage_error(&error.to_string(), &mut std::env::args_os());
+            let Some(message) = redacted.filter(|_| error.use_stderr()) else { error.exit() };
+            eprint!("{message}");
+            std::process::exit(error.exit_code())
+        })
+    }
+
     /// The flags that were given, as settings and their values.
     pub fn overrides(&self) -> Vec<(String, String)> {
         let named = [

@@ -9,6 +9,7 @@ use coord::config::{
 };
 use coord::metadata::MetadataImage;
 use protocol::client::PRODUCE_REFUSAL_CONFIG;
+use protocol::redact;
 
 use crate::settings::listeners::ClientListener;
 use crate::settings::{Config, SETTINGS, Setting};
@@ -43,7 +44,7 @@ impl BrokerSetting {
         default: Option<String>,
         documentation: impl Into<String>,
     ) -> Self {
-        let given = written.map(|value| (ConfigSource::StaticBroker, value));
+        let given = written.map(|value| (ConfigSource::StaticBroker, redact::value(&value)));
         let built_in = default.map(|value| (ConfigSource::Default, value));
         let values = given.into_iter().chain(built_in).collect();
         BrokerSetting { name, kind, values, is_dynamic: false, documentation: documentation.into() }

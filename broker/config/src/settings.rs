@@ -578,7 +578,7 @@ settings! {
     zookeeper_max_connections_per_address: u32 = 60;
     /// ZooKeeper super user, who bypasses znode ACLs, in the `user:digest` format of ZooKeeper's
     /// DigestAuthenticationProvider. Empty: none.
-    zookeeper_super_digest: Option<String> = None;
+    zookeeper_super_digest: Option<Password> = None;
     /// Reject writes that exceed the hard limit of a znode quota.
     zookeeper_enforce_quota: bool = false;
     /// Enabled four-letter-word commands. "*" enables all of them.

@@ -9,16 +9,17 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use protocol::properties;
+use protocol::{properties, redact};
 
 use crate::identity;
 use crate::settings::Config;
 use crate::settings::names::normalised;
+use crate::settings::secrets::shown_if_invalid;
 use crate::settings::security::Authorizer;
 use crate::sources::environment::is_of_others;
 use crate::sources::from_kafka::bitnami;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
-use crate::sources::from_kafka::{FromKafka, Given, security};
+use crate::sources::from_kafka::{FromKafka, Given, security, stray_pem};
 pub use crate::sources::merged::Merged;
 
 /// Why a configuration was refused, and what to do.
@@ -37,7 +38,7 @@ pub enum ConfigError {
     NotToml {
         /// The file.
         path: PathBuf,
-        /// What the parser said, with line and column.
+        /// The line, the column and the reason. It does not quote the file.
         message: String,
     },
     /// The file is no properties file.
@@ -290,7 +291,7 @@ fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), C
         None => Err(ConfigError::BadValue {
             origin: origin.clone(),
             key: key.to_owned(),
-            value: value.to_string_lossy().into_owned(),
+            value: shown_if_invalid(&name, &value.to_string_lossy()),
             allowed: "valid UTF-8".into(),
         }),
     };
@@ -335,8 +336,10 @@ impl File {
     }
 
     fn own(path: &Path, bytes: &[u8]) -> Result<File, ConfigError> {
-        let table: toml::Table = properties::decode(bytes).parse().map_err(|error: toml::de::Error| {
-            ConfigError::NotToml { path: path.to_owned(), message: error.to_string() }
+        let text = properties::decode(bytes);
+        let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
+            let message = redact::syntax_error(&text, error.span(), error.message());
+            ConfigError::NotToml { path: path.to_owned(), message }
         })?;
         let mut entries = Vec::new();
         flatten("", &table, &mut entries);
@@ -350,7 +353,7 @@ impl File {
         })?;
         let origin = path.display().to_string();
         let given = settings.into_iter().map(|(key, value)| Given::new(&origin, &key, &value));
-        Ok(File::OfKafka(given.collect()))
+        Ok(File::OfKafka(stray_pem::collapse(given.collect())))
     }
 }
 

@@ -1,6 +1,8 @@
 //! The file by which others learn that the broker serves, and where.
 
+use std::fs::Permissions;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use broker_engine::node::BrokerInfo;
@@ -20,5 +22,7 @@ pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
     });
     let unfinished = path.with_extension("tmp");
     std::fs::write(&unfinished, format!("{content}\n"))?;
+    // It has no secrets, and its readers may be other users. Some file systems have no modes.
+    let _ = std::fs::set_permissions(&unfinished, Permissions::from_mode(0o644));
     std::fs::rename(&unfinished, path)
 }

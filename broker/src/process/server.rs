@@ -148,7 +148,10 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         secured,
         per_ip,
     };
-    if bucket.is_some() {
+    if let Some(bucket) = &bucket {
+        if let Err(error) = bucket.restrict_to_owner() {
+            broker_log::warn!(error, "cannot remove other users' access to the bucket; run chmod go= on it");
+        }
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
     }

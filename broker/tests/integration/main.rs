@@ -45,6 +45,7 @@ mod replication;
 mod resilience;
 mod rollback;
 mod schemas;
+mod secrets;
 mod security;
 mod shards;
 mod streams_groups;

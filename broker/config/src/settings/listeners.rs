@@ -9,7 +9,7 @@ use coord::config::ConfigType;
 
 use super::Config;
 use super::names::{canonical, find};
-use super::secrets::{HIDDEN, is_secret};
+use super::secrets::shown_if_invalid;
 use crate::values::{HostPort, Value};
 
 /// What is spoken at a listener.
@@ -297,7 +297,7 @@ impl Config {
             let key = listener_key(name, setting);
             let Some(value) = self.of_listeners.get(&key) else { continue };
             (find(setting).expect("the name of a setting").set)(&mut own, value).map_err(|allowed| {
-                let value = if is_secret(setting) { HIDDEN } else { value };
+                let value = shown_if_invalid(setting, value);
                 format!("listener_name_{key} = {value:?} is invalid; expected {allowed}")
             })?;
         }

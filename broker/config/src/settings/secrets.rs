@@ -1,21 +1,62 @@
-//! Types of settings that hold passwords. They are never shown.
+//! Types of settings that hold passwords. They are never shown, nor is a secret that was given in the wrong setting.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use coord::config::ConfigType;
-use protocol::jaas;
+pub(crate) use protocol::redact::HIDDEN;
+use protocol::{jaas, redact};
 
+use super::Config;
 use crate::values::Value;
-
-/// What is shown in place of a secret.
-pub(crate) const HIDDEN: &str = "[hidden]";
 
 /// Whether the value of the setting with this normalised name, of any listener, is secret.
 pub(crate) fn is_secret(name: &str) -> bool {
-    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users"]
+    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users", "super_digest"]
         .iter()
         .any(|end| name.ends_with(end))
+}
+
+/// A value that the setting with this normalised name does not accept, for an error message.
+pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
+    if is_secret(name) { HIDDEN.to_owned() } else { redact::rejected(value) }
+}
+
+impl Config {
+    /// Replaces what may be a secret in the settings that should name its file. No such file exists, so only messages change.
+    pub fn hide_misplaced_secrets(&mut self) {
+        let is_misplaced = |path: &Path| redact::path(path) == HIDDEN;
+        for file in [
+            &mut self.admin_token_file,
+            &mut self.bootstrap_users_file,
+            &mut self.cluster_secret_file,
+            &mut self.delegation_token_secret_key_file,
+            &mut self.restore_point_key_file,
+            &mut self.sasl_kerberos_keytab,
+            &mut self.ssl_key_location,
+            &mut self.ssl_keystore_location,
+            &mut self.ssl_truststore_location,
+        ] {
+            if file.as_deref().is_some_and(is_misplaced) {
+                *file = Some(PathBuf::from(HIDDEN));
+            }
+        }
+        let files_of_listeners = self
+            .of_listeners
+            .iter_mut()
+            .filter(|(key, _)| {
+                ["store_location", "key_location", "_keytab"].iter().any(|end| key.ends_with(end))
+            })
+            .map(|(_, file)| file);
+        let credentials = Some(&mut self.remote_credentials)
+            .filter(|source| !matches!(source.as_str(), "environment" | "instance"));
+        for file in files_of_listeners.chain(credentials) {
+            if !file.is_empty() && is_misplaced(Path::new(file)) {
+                HIDDEN.clone_into(file);
+            }
+        }
+    }
 }
 
 /// A password or a private key.

@@ -144,7 +144,7 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
     ZnodeSettings {
         tick_ms: i32::try_from(config.zookeeper_tick_ms).unwrap_or(i32::MAX),
         memory_bytes: config.zookeeper_memory.map_or(0, |size| usize::try_from(size.0).unwrap_or(usize::MAX)),
-        super_digest: config.zookeeper_super_digest.clone(),
+        super_digest: config.zookeeper_super_digest.as_ref().map(|digest| digest.reveal().to_owned()),
         enforces_quotas: config.zookeeper_enforce_quota,
         super_users: config.zookeeper_super_users.0.iter().map(ToString::to_string).collect(),
         kafka_chroot: config.zookeeper_kafka_chroot.clone(),

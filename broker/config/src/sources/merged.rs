@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use coord::config::broker::topic_default_names;
+use protocol::redact;
 
 use super::ConfigError;
 use crate::settings::listeners::{NamedAddresses, SecurityProtocol};
 use crate::settings::names::{canonical, find, normalised};
-use crate::settings::secrets::{HIDDEN, is_secret};
+use crate::settings::secrets::shown_if_invalid;
 use crate::settings::{Config, SETTINGS};
 
 /// The values in force, and their origins.
@@ -43,7 +44,7 @@ impl Merged {
         let bad_value = |allowed| ConfigError::BadValue {
             origin: origin.to_owned(),
             key: key.to_owned(),
-            value: if is_secret(&name) { HIDDEN } else { value }.to_owned(),
+            value: shown_if_invalid(&name, value),
             allowed,
         };
         let is_plain = |known: &str| normalised(known) == name || normalised(origin).ends_with(&name);
@@ -84,7 +85,7 @@ impl Merged {
             return Ok(());
         }
         let hint = nearest(&name).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: key.to_owned(), hint })
+        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: redact::rejected(key), hint })
     }
 
     /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address, never a security protocol.

@@ -8,6 +8,7 @@
 //! - `images`, `bitnami`: what their start scripts do; `placeholders`: config providers and templates;
 //! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that listeners share here;
 //! - `authorizer`: what a missing `authorizer.class.name` means; `escapes`: backslashes in variables;
+//! - `stray_pem`: the lines of a key that are read as settings;
 //! - `zookeeper`: what `zookeeper.connect` says about the cluster;
 //! - `security`: security settings, which are applied or refused;
 //! - `quorum`: which settings make a cluster, and which speak of this node alone.
@@ -22,12 +23,15 @@ pub mod names;
 mod placeholders;
 mod quorum;
 pub(super) mod security;
+pub(super) mod stray_pem;
 pub(crate) mod variables;
 mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
+
+use protocol::redact;
 
 use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
 pub use self::zookeeper::{chroot_of, port_of};
@@ -534,7 +538,8 @@ fn unused(given: &Given, reason: &str) -> Unused {
 }
 
 /// Named as Kafka names it, because that is what the file is in.
-fn unknown(given: Given) -> Unused {
+fn unknown(mut given: Given) -> Unused {
+    given.written = redact::rejected(&given.written);
     let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
     let meant = nearest(&given.name).map(|name| format!("; did you mean {}?", kafkas(name)));
     let reason = format!("unknown setting{}", meant.unwrap_or_default());
