@@ -70,7 +70,7 @@ enum Command {
 fn main() -> ExitCode {
     // Before any thread starts. A failure is reported when Kerberos is used.
     let _ = client_security::JvmOptions::from_environment().apply_krb5_conf();
-    let command = Cli::parse().command;
+    let command = Cli::try_parse().unwrap_or_else(|error| client_security::exit_with_usage(&error)).command;
     let is_distorted = cfg!(debug_assertions) && !matches!(command, Command::Compare(_));
     let result = match command {
         Command::Commits(args) => commits::run(&args),

@@ -184,3 +184,11 @@ fn limits_that_are_killed_leave_nothing_behind() {
     run.wait().expect("a child");
     assert_eq!(std::fs::read_dir(dir.path()).expect("readable").count(), 0);
 }
+
+#[test]
+fn a_password_in_an_address_is_not_repeated() {
+    let output =
+        bench("produce -b ann:hunter2@127.0.0.1:1").stderr(Stdio::piped()).output().expect("bench starts");
+    let error = String::from_utf8(output.stderr).expect("text");
+    assert!(error.contains("--bootstrap") && !error.contains("hunter2"), "{error}");
+}

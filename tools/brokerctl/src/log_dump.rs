@@ -20,6 +20,7 @@ use std::{
 };
 
 use line::Line;
+use protocol::escape::EscapingWriter;
 
 /// Print segment and index files and verify their CRCs, offsets, records, index entries and aborted transactions
 ///
@@ -73,7 +74,7 @@ pub enum LogDumpError {
 /// # Errors
 /// [`LogDumpError`]; also, after everything has been printed, if something is damaged.
 pub fn run(args: LogDumpArgs) -> Result<(), LogDumpError> {
-    match dump(&args, &mut BufWriter::new(io::stdout().lock())) {
+    match dump(&args, &mut EscapingWriter(BufWriter::new(io::stdout().lock()))) {
         // Somebody piped us into head.
         Err(LogDumpError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,

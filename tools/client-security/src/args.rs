@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use protocol::client::parse_address;
+use protocol::redact;
 
 use crate::connector::Connector;
 use crate::profiles::{FILE_VARIABLE, Profile, Profiles, Variables};
@@ -81,6 +82,14 @@ impl ConnectArgs {
         };
         Ok(Cluster { bootstrap, connector: Connector::new(settings.security)?, profile_in_use })
     }
+}
+
+/// Reports an invalid command line and exits, as clap does, but quotes no secret.
+pub fn exit_with_usage(error: &clap::Error) -> ! {
+    let redacted = redact::usage_error(&error.to_string(), &mut std::env::args_os());
+    let Some(message) = redacted.filter(|_| error.use_stderr()) else { error.exit() };
+    eprint!("{message}");
+    std::process::exit(error.exit_code())
 }
 
 fn profile_in_use(variable: Variables<'_>) -> Result<(Option<String>, Profile), SettingsError> {

@@ -5,9 +5,9 @@ use std::path::Path;
 use kafka_client::Credentials;
 use kafka_kerberos::Identity;
 use protocol::jaas::{self, LoginModule};
-use protocol::properties;
 use protocol::sasl::scram::Mechanism as Scram;
 use protocol::sasl::{bearer, digest_md5, plain};
+use protocol::{properties, redact};
 
 use crate::oauth;
 use crate::settings::{Properties, SettingsError, find_beside};
@@ -26,6 +26,7 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
         if module.class.ends_with(".DigestLoginModule") { digest_md5::NAME } else { kafka_kerberos::NAME };
     let wanted = all.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or(default);
     let mechanism = *known.iter().find(|name| **name == wanted).ok_or_else(|| {
+        let wanted = redact::rejected(wanted);
         SettingsError(format!("sasl.mechanism = {wanted} is not supported; allowed: {}", known.join(", ")))
     })?;
 

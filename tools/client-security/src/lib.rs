@@ -20,7 +20,7 @@ pub mod settings;
 pub mod tls;
 mod unsecured;
 
-pub use args::{Cluster, ConnectArgs, parse_bootstrap};
+pub use args::{Cluster, ConnectArgs, exit_with_usage, parse_bootstrap};
 pub use connector::Connector;
 pub use jvm::JvmOptions;
 pub use profiles::{Profile, Profiles};

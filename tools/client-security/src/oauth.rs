@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use kafka_client::BearerSource;
+use protocol::escape::printable;
 use protocol::jaas::LoginModule;
+use protocol::redact;
 use protocol::sasl::bearer;
 use protocol::sasl::scram::to_base64;
 use ureq::Agent;
@@ -32,7 +34,7 @@ pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSourc
         if attempted.elapsed() > RENEW_AFTER {
             match token(&all, &module) {
                 Ok(renewed) => *current = renewed,
-                Err(error) => eprintln!("warning: cannot renew the token: {error}"),
+                Err(error) => eprintln!("warning: cannot renew the token: {}", printable(&error.to_string())),
             }
             *attempted = Instant::now();
         }
@@ -54,7 +56,7 @@ fn token(all: &Properties, module: &LoginModule) -> Result<String, SettingsError
         Some(path) => read_file(&find_beside(&all.file, path.strip_prefix("//").unwrap_or(path))),
         None => request(url, all, module),
     };
-    token.map_err(|reason| SettingsError(format!("{TOKEN_URL} = {url}: {reason}")))
+    token.map_err(|reason| SettingsError(format!("{TOKEN_URL} = {}: {reason}", redact::rejected(url))))
 }
 
 fn read_file(path: &str) -> Result<String, String> {

@@ -11,9 +11,11 @@
 //! What people have written around them stays when a profile is changed.
 
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use protocol::client::text::decode;
+use protocol::redact;
 use toml_edit::{DocumentMut, Item, Table, value};
 
 use crate::settings::SettingsError;
@@ -74,7 +76,9 @@ impl Profiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(wrong(error.to_string())),
         };
-        let document = text.parse::<DocumentMut>().map_err(|error| wrong(error.to_string()))?;
+        let document = text
+            .parse::<DocumentMut>()
+            .map_err(|error| wrong(redact::syntax_error(&text, error.span(), error.message())))?;
         Ok(Profiles { file, document, folder: folder.map(|folder| folder.join("brokerctl")), home })
     }
 
@@ -195,7 +199,7 @@ impl Profiles {
         is_there && self.document.remove(name).is_some()
     }
 
-    /// Writes the file, whole or not at all.
+    /// Writes the file, whole or not at all, and readable only by its owner.
     ///
     /// # Errors
     /// The folder or the file cannot be written.
@@ -205,10 +209,13 @@ impl Profiles {
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         std::fs::create_dir_all(folder)?;
         let new = folder.join(format!(".profiles.{}.new", std::process::id()));
-        let written = std::fs::File::create(&new).and_then(|mut out| {
-            out.write_all(self.document.to_string().as_bytes())?;
-            out.sync_all()
-        });
+        let written =
+            std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&new).and_then(
+                |mut out| {
+                    out.write_all(self.document.to_string().as_bytes())?;
+                    out.sync_all()
+                },
+            );
         written.and_then(|()| std::fs::rename(&new, &file)).inspect_err(|_| {
             let _ = std::fs::remove_file(&new);
         })
@@ -267,7 +274,7 @@ mod tests {
             ("[a]\nbootstrap_server = 9092", "profile 'a': bootstrap_server must be a string"),
             ("[b]\n", "profile 'a' does not exist; available profiles: b"),
             ("", "create one with 'brokerctl profile set'"),
-            ("[a\n", "profiles.toml: TOML parse error at line 1"),
+            ("[a\n", "profiles.toml: line 1, column 3: "),
         ] {
             fs::write(&file, text).expect("writable");
             let error =

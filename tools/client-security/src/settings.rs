@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 pub use kafka_client::Credentials;
-use protocol::properties;
 use protocol::providers::Providers;
+use protocol::{properties, redact};
 
 use crate::credentials;
 use crate::jvm::JvmOptions;
@@ -50,7 +50,7 @@ pub struct Secret(pub String);
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("[hidden]")
+        f.write_str(redact::HIDDEN)
     }
 }
 
@@ -129,7 +129,7 @@ pub struct SettingsError(pub String);
 
 impl std::fmt::Display for SettingsError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&redact::message(&self.0))
     }
 }
 
@@ -164,7 +164,8 @@ impl Settings {
             "SSL" => (true, false),
             "SASL_PLAINTEXT" => (false, true),
             "SASL_SSL" => (true, true),
-            other => {
+            _ => {
+                let other = redact::rejected(get(&["security.protocol"]).unwrap_or_default());
                 return Err(SettingsError(format!(
                     "security.protocol = {other} is not supported; allowed: PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
                 )));

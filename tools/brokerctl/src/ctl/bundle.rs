@@ -6,13 +6,16 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser};
 use protocol::client::parse_address;
-use protocol::client::text::printable;
+use protocol::escape::{printable, printable_lines};
+use protocol::redact;
 
+use super::look::without_colours;
 use super::{Cli, CtlError, GlobalArgs, run as run_command};
 
 /// Pages of a broker's HTTP port.
@@ -46,7 +49,8 @@ pub struct BundleArgs {
 pub fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let Some(path) = &args.output else { return write(args, global, out).map_err(CtlError::stdout) };
     let failed = |source| CtlError::Io { what: path.display().to_string(), source };
-    let mut file = File::create(path).map_err(failed)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path).map_err(failed)?;
     write(args, global, &mut file).map_err(failed)?;
     writeln!(out, "wrote {}; review it before sharing it", path.display()).map_err(CtlError::stdout)
 }
@@ -85,7 +89,7 @@ fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Res
 }
 
 fn section(out: &mut dyn Write, title: &str, text: &str) -> io::Result<()> {
-    writeln!(out, "\n==== {}\n{}", printable(title), without_secrets(text).trim_end())
+    writeln!(out, "\n==== {}\n{}", printable(title), printable_lines(without_secrets(text).trim_end()))
 }
 
 /// What another command prints, or why it fails.
@@ -98,7 +102,7 @@ fn printed(line: &[String], global: &GlobalArgs) -> String {
     cli.global = GlobalArgs { json: false, is_conversation: false, ..global.clone() };
     let mut out = Vec::new();
     let outcome = run_command(&cli, &mut io::empty(), &mut out);
-    let mut text = String::from_utf8_lossy(&out).into_owned();
+    let mut text = without_colours(&String::from_utf8_lossy(&out));
     if let Err(error) = outcome {
         text.push_str(&format!("failed: {}", printable(&error.to_string())));
     }
@@ -146,7 +150,7 @@ fn without_secrets(text: &str) -> String {
             }
             true => {}
             false => {
-                shown.push_str(&without_secret(line));
+                shown.push_str(&without_secret(&redact::message(line)));
                 shown.push('\n');
             }
         }
@@ -187,5 +191,6 @@ mod tests {
         }
         let key = "a\n-----BEGIN PRIVATE KEY-----\nMII\n-----END PRIVATE KEY-----\nb";
         assert_eq!(without_secrets(key), "a\n(hidden)\nb\n");
+        assert_eq!(without_secrets("url=https://ann:b@idp"), "url=https://[hidden]@idp\n");
     }
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 use protocol::client::text::printable;
+use protocol::redact;
 use serde_json::json;
 
 use super::table::{wrapped, write_table};
@@ -219,7 +220,10 @@ fn alter(
         let value = json!({ "kind": resource.kind.text(), "name": resource.name, "altered": !check, "settings": names });
         return writeln!(out, "{value}").map_err(CtlError::stdout);
     }
+    // Kafka's brokers have dynamic configs with passwords and keys.
+    let is_secret = |name: &str| [".password", ".key", ".jaas.config"].iter().any(|end| name.ends_with(end));
     let text = |change: &ConfigChange| match change.operation {
+        ConfigOperation::Set if is_secret(&change.name) => format!("set {}={}", change.name, redact::HIDDEN),
         ConfigOperation::Set => format!("set {}={}", change.name, change.value),
         ConfigOperation::Append => format!("set {}+={}", change.name, change.value),
         ConfigOperation::Subtract => format!("set {}-={}", change.name, change.value),

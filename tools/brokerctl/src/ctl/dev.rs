@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -253,7 +253,7 @@ impl Dev {
 
     fn launch(&self, node: u16, program: &Path, args: &StartArgs) -> Result<(), CtlError> {
         let home = self.home(node);
-        fs::create_dir_all(&home).map_err(failed(&home))?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&home).map_err(failed(&home))?;
         let _ = fs::remove_file(home.join("ready.json"));
         let log = File::options().create(true).append(true).open(home.join("log")).map_err(failed(&home))?;
         let port = self.port(node);

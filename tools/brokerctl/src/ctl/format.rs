@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
+use protocol::escape::is_unprintable;
 use protocol::records::Record;
 
 use super::time::utc_text;
@@ -71,7 +72,7 @@ impl Shown<'_> {
 
 /// Text without what steers a terminal; bytes that are no text as `\xHH`.
 fn harmless(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let is_harmful = |char: char| char.is_control() && char != '\n' && char != '\t';
+    let is_harmful = |char: char| is_unprintable(char) && char != '\n' && char != '\t';
     if std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_harmful)) {
         return bytes.into();
     }
@@ -272,6 +273,7 @@ mod tests {
     fn a_program_gets_the_bytes_of_a_record_and_a_terminal_is_not_steered_by_them() {
         let value = b"\x1b[2Ja\tb\r\n\xff";
         assert_eq!(write("%s", None, Some(value), false), value);
+        assert_eq!(write("%s", None, Some("\u{202e}".as_bytes()), true), br"\u{202e}");
         assert_eq!(write("%s", None, Some(value), true), b"\\u{1b}[2Ja\tb\\r\n\\xff");
         assert_eq!(
             write("\\x1b[1m%s", None, Some(b"bold"), true),

@@ -61,6 +61,11 @@ impl Look {
     }
 }
 
+/// Output of a command as plain text.
+pub fn without_colours(text: &str) -> String {
+    [RED, BOLD, PLAIN].iter().fold(text.to_owned(), |text, code| text.replace(code, ""))
+}
+
 /// `brokerctl:` in front of an error.
 pub fn error_prefix() -> String {
     let look = Look { columns: None, has_colours: stderr().is_terminal() && allows_colours() };

@@ -14,6 +14,7 @@
 //! | `pattern` | names as people choose them |
 //! | `time` | points in time as people write them |
 //! | `table`, `progress`, `look`, `ask` | tables and progress for people, what their terminal can show, questions to them |
+//! | `output` | keeps control characters and secrets out of the output |
 //! | `dev`, `bundle` | a cluster for trying things out; what a bug report needs |
 //! | `znodes` | the tree of ZooKeeper's clients |
 //! | `generate/` | alert rules for Prometheus, and a dashboard for Grafana |
@@ -22,6 +23,10 @@
 //! | `error` | exit codes, and what to do about a failure |
 //!
 //! `log dump` is [`crate::log_dump`].
+
+// First, so that the other modules see its macro.
+#[macro_use]
+mod output;
 
 mod ask;
 mod broker;
@@ -67,7 +72,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use client_security::ConnectArgs;
-use protocol::client::text::printable;
+use protocol::escape::EscapingWriter;
 
 use crate::client::Client;
 use crate::log_dump::{self, LogDumpArgs};
@@ -118,7 +123,7 @@ impl GlobalArgs {
         let cluster = self.connect.cluster()?;
         // Nobody has said for this command where it goes.
         if let Some(name) = cluster.profile_in_use.filter(|_| io::stderr().is_terminal()) {
-            eprintln!("profile {}: {}", printable(&name), printable(&cluster.bootstrap.join(",")));
+            notice!("profile {name}: {}", cluster.bootstrap.join(","));
         }
         let client = Client::new(cluster.bootstrap, Duration::from_secs(self.timeout));
         Ok(client.connecting_by(cluster.connector))
@@ -200,6 +205,18 @@ enum Command {
 }
 
 impl Command {
+    /// Whether the output is data that a file or a program must get byte for byte. On a terminal, `consume` escapes the records itself,
+    /// and keeps the escape sequences of `--format`.
+    fn writes_raw_data(&self, global: &GlobalArgs) -> bool {
+        match self {
+            Command::Consume(_) => !global.json,
+            Command::Schema(schema::SchemaCommand::Get { .. }) => !global.json && !global.is_for_terminal,
+            Command::User(security::user::UserCommand::Hash(_)) => !global.is_for_terminal,
+            Command::Znodes(args) => args.writes_raw_data() && !global.is_for_terminal,
+            _ => false,
+        }
+    }
+
     /// Whether a closed standard output can end the command before all its changes are made.
     fn works_while_printing(&self) -> bool {
         use topic::TopicCommand::{Alter, Delete};
@@ -228,7 +245,7 @@ enum LogCommand {
 
 /// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
-    let mut cli = Cli::parse();
+    let mut cli = Cli::try_parse().unwrap_or_else(|error| client_security::exit_with_usage(&error));
     let stdout = io::stdout();
     cli.global.is_for_terminal = stdout.is_terminal();
     cli.global.is_conversation = look::is_conversation();
@@ -244,7 +261,7 @@ pub fn main() -> ExitCode {
             // What was read before the failure is shown all the same.
             let _ = out.flush();
             // Names and the broker's own words are among it.
-            eprintln!("{} {}", look::error_prefix(), printable(&error.to_string()));
+            eprintln!("{} {}", look::error_prefix(), output::safe_line(&error.to_string()));
             if let Some(advice) = error.advice() {
                 eprintln!("  hint: {advice}");
             }
@@ -255,6 +272,13 @@ pub fn main() -> ExitCode {
 
 /// Runs one command; `input` stands for standard input and `out` for standard output.
 pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Result<(), CtlError> {
+    match cli.command.writes_raw_data(&cli.global) {
+        true => dispatch(cli, input, out),
+        false => dispatch(cli, input, &mut EscapingWriter(out)),
+    }
+}
+
+fn dispatch(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Result<(), CtlError> {
     match &cli.command {
         Command::Topic(command) => topic::run(command, &cli.global, input, out),
         Command::Znodes(args) => znodes::run(args, &cli.global, input, out),

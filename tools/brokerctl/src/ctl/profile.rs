@@ -5,6 +5,7 @@ use std::path::absolute;
 
 use clap::{Args, Subcommand};
 use client_security::{Profile, Profiles};
+use protocol::redact;
 use serde_json::json;
 
 use crate::ctl::table::{cell, write_table};
@@ -75,6 +76,7 @@ fn list(profiles: &Profiles, global: &GlobalArgs, out: &mut dyn Write) -> Result
         profiles.names().into_iter().map(|name| Ok((name.clone(), profiles.get(&name)?))).collect();
     let rows = found?.into_iter().map(|(name, Profile { bootstrap, command_config })| {
         let is_in_use = profiles.current() == Some(&name);
+        let bootstrap = bootstrap.as_deref().map(redact::rejected);
         (name, is_in_use, bootstrap, command_config.map(|file| file.display().to_string()))
     });
     if global.json {

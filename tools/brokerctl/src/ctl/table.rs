@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use protocol::client::text::printable;
+use protocol::escape::{TRUSTED_ESCAPE, printable};
 
 use super::look::{Look, look};
 
@@ -59,7 +59,9 @@ fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], lo
                     text.push_str(&" ".repeat(after));
                 }
             }
-            writeln!(out, "{text}")?;
+            // The cells are escaped, so each ESC begins one of our colors.
+            let bytes = text.bytes().map(|byte| if byte == 0x1b { TRUSTED_ESCAPE } else { byte });
+            out.write_all(&bytes.chain([b'\n']).collect::<Vec<u8>>())?;
         }
         Ok(())
     };
@@ -151,6 +153,8 @@ pub fn bytes_text(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use protocol::escape::EscapingWriter;
+
     use super::*;
 
     #[test]
@@ -183,7 +187,7 @@ mod tests {
         let shown = |columns, has_colours| {
             let mut out = Vec::new();
             let look = Look { columns, has_colours };
-            write_table_as(&mut out, &["TOPIC", "N", "STATE"], &rows, look)
+            write_table_as(&mut EscapingWriter(&mut out), &["TOPIC", "N", "STATE"], &rows, look)
                 .expect("a vector takes everything");
             String::from_utf8(out).expect("text")
         };

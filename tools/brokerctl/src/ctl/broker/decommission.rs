@@ -84,7 +84,7 @@ pub fn run(
 
 fn warn_unverified(topics: &[Topic], id: i32, reason: &str) {
     if topics.iter().any(|topic| topic.name == REMOTE_LOGS_TOPIC) {
-        eprintln!(
+        notice!(
             "brokerctl: broker {id} may have the last copy of tiered records ({reason}); keep its disks until 'brokerctl log verify' passes"
         );
     }
@@ -112,7 +112,7 @@ fn await_verification(client: &mut Client, args: &DecommissionArgs) -> Result<Mo
             return Err(CtlError::Refused(format!("{waiting}; keep it running")));
         }
         if announced.replace(count) != Some(count) {
-            eprintln!("brokerctl: {waiting}");
+            notice!("brokerctl: {waiting}");
         }
         std::thread::sleep(POLL);
     }

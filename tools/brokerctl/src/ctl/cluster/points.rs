@@ -134,7 +134,7 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     let mut reported = Instant::now();
     let verified = global.client()?.verify_restore_point(request, |read_bytes| {
         if global.is_for_terminal && reported.elapsed() >= REPORT_INTERVAL {
-            eprintln!("read {}", bytes_text(read_bytes));
+            notice!("read {}", bytes_text(read_bytes));
             reported = Instant::now();
         }
     })?;

@@ -68,7 +68,7 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
         .ok()
         .and_then(|mut client| client.restore_points().ok()?.into_iter().rfind(is_skipped))
     {
-        eprintln!(
+        notice!(
             "brokerctl: there are newer partial points, up to {}; see --allow-partial",
             utc_text(newer.origin.time_ms)
         );
@@ -81,7 +81,7 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
             outcome: "the restore has ended, but it is unknown whether records are missing; see 'brokerctl cluster verify'",
         })?;
     } else if !plan.has_all_chunks {
-        eprintln!(
+        notice!(
             "brokerctl: warning: timed out checking that all chunks exist; 'brokerctl cluster verify' has no time limit"
         );
     }
@@ -174,7 +174,7 @@ fn follow(global: &GlobalArgs) -> Result<(), CtlError> {
         let obstacle = obstacle.map(|text| format!("; retrying: {}", printable(&text))).unwrap_or_default();
         let line = format!("restored {} of {}{obstacle}", bytes_text(done_bytes), bytes_text(total_bytes));
         if line != last_line && reported.elapsed() >= REPORT_INTERVAL {
-            eprintln!("{line}");
+            notice!("{line}");
             (reported, last_line) = (heard, line);
         }
     }

@@ -73,7 +73,7 @@ impl Session<'_> {
                     Heartbeat::Assigned(partitions) => self.take(client, partitions)?,
                     Heartbeat::Lost => {
                         let group = printable(self.group);
-                        eprintln!("brokerctl: this consumer was removed from group '{group}'; rejoining");
+                        notice!("brokerctl: this consumer was removed from group '{group}'; rejoining");
                         self.forget();
                     }
                 }

@@ -49,7 +49,7 @@ impl<'a> Printer<'a> {
         Ok(match decoder.borrow_mut().decode(&partition.topic, record, part)? {
             Ok(json) => (Some(json.into()), encoding),
             Err(reason) => {
-                eprintln!(
+                notice!(
                     "brokerctl: cannot decode the {} of {partition} at offset {}: {}",
                     part.name(),
                     record.offset,

@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
                     self.progress.draw();
                 }
                 ConsumerEvent::OffsetReset { partition, from, to } => {
-                    eprintln!(
+                    notice!(
                         "brokerctl: offset {from} of {partition} is out of range; resuming at offset {to}"
                     );
                 }
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
                     recreated.push(topic.to_owned());
                 }
                 ConsumerEvent::WaitingForLeader(error) => {
-                    eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
+                    notice!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
                 }
             }
             Ok::<_, CtlError>(())
@@ -72,5 +72,5 @@ impl<'a> Reader<'a> {
 }
 
 fn report_recreated(topic: &str) {
-    eprintln!("brokerctl: topic '{}' was recreated; reading it from the beginning", printable(topic));
+    notice!("brokerctl: topic '{}' was recreated; reading it from the beginning", printable(topic));
 }

@@ -34,7 +34,7 @@ pub fn read(
     out: &mut dyn Write,
 ) -> Result<(), CtlError> {
     if find_share_group(client, group)?.is_none() {
-        eprintln!(
+        notice!(
             "brokerctl: share group '{}' is new; it starts at share.auto.offset.reset, by default the end of the log",
             printable(group)
         );
@@ -103,7 +103,7 @@ impl ShareReader<'_> {
         }
         match result {
             Err(ConsumeError::Client(error @ ClientError::NoLeader { .. })) if self.args.follow => {
-                eprintln!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
+                notice!("brokerctl: {}; waiting for a leader", printable(&error.to_string()));
                 Ok(())
             }
             result => Ok(result?),
@@ -120,7 +120,7 @@ impl ShareReader<'_> {
         if !(is_transient && self.args.follow) {
             return Err(error);
         }
-        eprintln!("brokerctl: {}", printable(&error.to_string()));
+        notice!("brokerctl: {}", printable(&error.to_string()));
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl ShareReader<'_> {
         }
         let held = self.first_record_at.zip(self.consumer.lock_duration()).filter(|_| self.args.release);
         if held.is_some_and(|(since, lock_duration)| since.elapsed() >= lock_duration / 2) {
-            eprintln!("brokerctl: stopping before the locks of the printed records expire");
+            notice!("brokerctl: stopping before the locks of the printed records expire");
             return Ok(true);
         }
         if self.args.follow || !self.consumer.is_idle() {
@@ -144,7 +144,7 @@ impl ShareReader<'_> {
         let left = lags.iter().sum::<i64>() - if self.args.release { self.printed as i64 } else { 0 };
         let has_timed_out = self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_TIMEOUT;
         if has_timed_out && left > 0 {
-            eprintln!(
+            notice!(
                 "brokerctl: stopping at a lag of {left}; those records are locked, delayed, paused, assigned to other members, or waiting for their dead letters"
             );
         }

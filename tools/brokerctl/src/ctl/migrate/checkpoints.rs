@@ -87,7 +87,7 @@ impl Checkpoints {
     fn warn(&mut self, error: &ClientError) {
         if !std::mem::replace(&mut self.has_failed, true) {
             let cause = error.to_string();
-            eprintln!(
+            notice!(
                 "brokerctl: warning: cannot use the verification checkpoints, so 'migrate finish' may verify all records again: {}",
                 printable(&cause)
             );

@@ -75,6 +75,7 @@ impl<'o> Telling<'o> {
         if !is_terminal && self.drawn.elapsed() < LINE {
             return;
         }
+        let line = printable(line);
         // Whoever cannot see the line does without it.
         let _ = match is_terminal {
             true => write!(stderr(), "\r\x1b[K{line}"),
@@ -145,7 +146,7 @@ fn show_plan(
     access.remarks.extend(check_schemas(migration, &copied_names(planned, &args.prepare)));
     if is_json {
         for warning in access.remarks.iter().filter(|remark| remark.starts_with("warning: ")) {
-            eprintln!("brokerctl: {}", printable(warning));
+            notice!("brokerctl: {}", printable(warning));
         }
         let config_json = |config: &CarriedConfig| {
             json!({

@@ -78,5 +78,5 @@ fn copy(old: &mut Client, new: &mut Client, group: &str) -> Result<(), ClientErr
 }
 
 fn warn(group: &str, text: &str) {
-    eprintln!("brokerctl: warning: {}", printable(&format!("group {group}: {text}")));
+    notice!("brokerctl: warning: {}", printable(&format!("group {group}: {text}")));
 }

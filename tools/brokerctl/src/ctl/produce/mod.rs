@@ -156,7 +156,7 @@ pub fn run(
         eprintln!();
     }
     if let Some(left_out) = pieces.left_out().filter(|_| !args.json_input) {
-        eprintln!("brokerctl: {left_out}");
+        notice!("brokerctl: {left_out}");
     }
     let (records, bytes) = writer.written();
     outcome.map_err(|cause| CtlError::Partly { cause: Box::new(cause), written: records })?;
@@ -180,7 +180,7 @@ fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), Clien
     };
     let topic = client.auto_created_topic(&args.topic, nearest.is_some())?;
     if let Some(nearest) = &nearest {
-        eprintln!("brokerctl: {}", creation_text(&topic, nearest.as_deref()));
+        notice!("brokerctl: {}", creation_text(&topic, nearest.as_deref()));
     }
     Ok((topic, nearest.is_some()))
 }
@@ -226,7 +226,7 @@ fn read(
         if is_last_for_now {
             writer.flush()?;
             for place in writer.take_places().into_iter().filter(|_| is_typed) {
-                eprintln!("  {}", place_text(place));
+                notice!("  {}", place_text(place));
             }
             prompt();
         }

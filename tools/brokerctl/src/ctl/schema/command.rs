@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use client_security::rest::RestClient;
 use client_security::settings::Tls;
-use protocol::client::text::printable;
 use schemas::Format;
 use schemas::registry::{Compatibility, Reference, Schema};
 use serde_json::{Value, json};
@@ -258,7 +257,7 @@ pub fn run(
         SchemaCommand::Export(other) => {
             let state = sources::of_cluster(client)?;
             let Some(mut other) = other.client(client.timeout())? else {
-                return state.export().try_for_each(|record| print(&record.to_line(), global, out));
+                return state.export().try_for_each(|record| print(&record.to_line(), out));
             };
             transfer::export(&state, &mut other)?;
             (
@@ -267,7 +266,7 @@ pub fn run(
             )
         }
     };
-    print(&if global.json { json.to_string() } else { lines }, global, out)?;
+    print(&if global.json { json.to_string() } else { lines }, out)?;
     if json["is_compatible"] == false {
         Err(CtlError::Data("the schema is incompatible".to_owned()))
     } else {
@@ -275,10 +274,8 @@ pub fn run(
     }
 }
 
-fn print(lines: &str, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
-    let mut lines =
-        lines.lines().map(|line| if global.is_for_terminal { printable(line) } else { line.into() });
-    lines.try_for_each(|line| writeln!(out, "{line}")).map_err(CtlError::stdout)
+fn print(lines: &str, out: &mut dyn Write) -> Result<(), CtlError> {
+    lines.lines().try_for_each(|line| writeln!(out, "{line}")).map_err(CtlError::stdout)
 }
 
 fn list(

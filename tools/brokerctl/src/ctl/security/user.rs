@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use coord::security::{ScramCredential, UserLine};
+use protocol::escape::printable;
+use protocol::redact;
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
 use serde_json::json;
 use uuid::Uuid;
@@ -129,7 +131,7 @@ impl SetArgs {
 fn told(global: &GlobalArgs, out: &mut dyn Write, user: &str, what: &str) -> Result<(), CtlError> {
     match global.json {
         true => writeln!(out, "{}", json!({ "user": user })),
-        false => writeln!(out, "user '{user}': {what}"),
+        false => writeln!(out, "user '{}': {what}", printable(user)),
     }
     .map_err(CtlError::stdout)
 }
@@ -137,7 +139,7 @@ fn told(global: &GlobalArgs, out: &mut dyn Write, user: &str, what: &str) -> Res
 fn password(args: &SetArgs, input: &mut dyn BufRead) -> Result<String, CtlError> {
     let text = match &args.password_file {
         Some(file) => std::fs::read_to_string(file)
-            .map_err(|source| CtlError::Io { what: file.display().to_string(), source })?,
+            .map_err(|source| CtlError::Io { what: redact::path(file), source })?,
         None => {
             let mut line = String::new();
             input

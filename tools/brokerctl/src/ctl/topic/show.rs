@@ -128,7 +128,7 @@ fn own_configs(client: &mut Client, name: &str, json: bool) -> Result<BTreeMap<S
     let entries = match client.describe_configs(&resource, false) {
         Err(ClientError::Unsupported { .. }) => Vec::new(),
         Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) && !json => {
-            eprintln!("brokerctl: configs are not shown: {error}");
+            notice!("brokerctl: configs are not shown: {error}");
             Vec::new()
         }
         entries => entries?,

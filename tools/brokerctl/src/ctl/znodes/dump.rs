@@ -27,7 +27,7 @@ pub(super) const KINDS_UNKNOWN: &str =
 
 /// Warns on standard error that containers and TTL znodes are indistinguishable from persistent znodes.
 pub(super) fn warn_kinds_unknown() {
-    eprintln!(
+    notice!(
         "brokerctl: warning: {KINDS_UNKNOWN} and are never deleted automatically. To keep them, set \"kind\" in the output of \
          'brokerctl znodes dump' and import that; see \"Containers and TTL znodes\" in docs/coordination.md"
     );
@@ -43,7 +43,7 @@ pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Resul
         };
         if let Some(problem) = problem {
             incomplete += 1;
-            eprintln!("brokerctl: {}: {problem}", printable(&entry.0));
+            notice!("brokerctl: {}: {problem}", printable(&entry.0));
         }
         writeln!(out, "{}", line(&entry)).map_err(CtlError::stdout)
     })?;

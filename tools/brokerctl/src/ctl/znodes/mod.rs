@@ -49,6 +49,13 @@ pub struct ZnodesArgs {
     command: ZnodesCommand,
 }
 
+impl ZnodesArgs {
+    /// Whether the output is the data of a znode.
+    pub fn writes_raw_data(&self) -> bool {
+        matches!(self.command, ZnodesCommand::Get { stat: false, .. })
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum ZnodesCommand {
     /// List the children of a znode

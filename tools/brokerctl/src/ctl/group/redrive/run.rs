@@ -112,7 +112,7 @@ impl<'a> Redrive<'a> {
                     &mut next,
                 );
                 if result.is_err() {
-                    eprintln!("brokerctl: stopped at offset {next} of {partition}");
+                    notice!("brokerctl: stopped at offset {next} of {partition}");
                 }
                 self.store(client, partition, if result.is_ok() { end } else { next }).and(result)?;
             }
@@ -132,7 +132,7 @@ impl<'a> Redrive<'a> {
                 }
                 ConsumerEvent::Record(..) => self.summary.ignored += 1,
                 ConsumerEvent::OffsetReset { partition, from, to } => {
-                    eprintln!("brokerctl: offset {from} of {partition} was deleted; resuming at offset {to}");
+                    notice!("brokerctl: offset {from} of {partition} was deleted; resuming at offset {to}");
                 }
                 ConsumerEvent::TopicRecreated(topic) => return Err(recreated(topic)),
                 ConsumerEvent::FetchesDone | ConsumerEvent::WaitingForLeader(_) => {}
@@ -205,7 +205,7 @@ impl<'a> Redrive<'a> {
 
     fn skip(&mut self, partition: &TopicPartition, offset: i64, reason: &str) {
         self.summary.skipped += 1;
-        eprintln!("brokerctl: skipping offset {offset} of {partition}: {}", printable(reason));
+        notice!("brokerctl: skipping offset {offset} of {partition}: {}", printable(reason));
     }
 
     fn store(&mut self, client: &mut Client, partition: TopicPartition, offset: i64) -> Result<(), CtlError> {
