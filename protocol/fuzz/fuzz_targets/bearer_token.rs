@@ -1,4 +1,4 @@
-//! Any bytes as a key set, as a token, and as the header and claims of a token with a valid signature.
+//! Any bytes as a key set, as a token, and as the header and claims of a token with a valid signature, in bounded memory.
 
 #![no_main]
 
@@ -7,9 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use broker_oauth::bearer::{ClaimRules, TokenKeys};
 use broker_oauth::jwk::{KeySet, SymmetricKeys};
+use protocol_fuzz::MemoryBound;
 
 const SECRET: [u8; 32] = [7; 32];
 const NOW_S: i64 = 1000;
+const JWT: MemoryBound = MemoryBound { constant_bytes: 4 << 10, factor: 192 };
 
 fn validator(keys: KeySet) -> TokenKeys {
     TokenKeys::new(
@@ -26,14 +28,15 @@ fn sign(header: &[u8], claims: &[u8]) -> String {
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let (header, claims) = (br#"{"alg":"HS256"}"#, br#"{"sub":"alice","exp":2000}"#);
-    if let Ok(published) = KeySet::parse(bytes, SymmetricKeys::Skip) {
+    if let Ok(published) = JWT.check(bytes.len(), || KeySet::parse(bytes, SymmetricKeys::Skip)) {
         assert!(validator(published).check(&sign(header, claims), NOW_S).is_err());
     }
     let keys = format!(r#"{{"keys":[{{"kty":"oct","k":"{}"}}]}}"#, URL_SAFE_NO_PAD.encode(SECRET));
     let validator = validator(KeySet::parse(keys.as_bytes(), SymmetricKeys::Use).expect("a key set"));
-    assert!(validator.check(&String::from_utf8_lossy(bytes), NOW_S).is_err());
+    let check = |token: &str| JWT.check(token.len(), || validator.check(token, NOW_S));
+    assert!(check(&String::from_utf8_lossy(bytes)).is_err());
     for token in [sign(bytes, claims), sign(header, bytes)] {
-        if let Ok(bearer) = validator.check(&token, NOW_S) {
+        if let Ok(bearer) = check(&token) {
             assert!(!bearer.user.is_empty() && bearer.ends_s >= NOW_S, "{bearer:?}");
         }
     }

@@ -1,25 +1,35 @@
-//! A schema and, after a zero byte, a record. What is accepted must be stored and shown without loss.
+//! A schema and, after a zero byte, a record. What is accepted must be stored and shown without loss, in bounded memory.
 
 #![no_main]
 
+use protocol_fuzz::MemoryBound;
 use schemas::json::Json;
 use schemas::registry::Record;
-use schemas::{Format, Parsed, Source};
+use schemas::{Format, Parsed, RECORD_BYTES_MAX, Source};
+
+const AVRO: MemoryBound = MemoryBound { constant_bytes: 16 << 10, factor: 128 };
+const PROTOBUF: MemoryBound = MemoryBound { constant_bytes: 512 << 10, factor: 1024 };
+const JSON_SCHEMA: MemoryBound = MemoryBound { constant_bytes: 64 << 10, factor: 512 };
+/// A few bytes of Avro can stand for an array of nulls of any length, so only the limit on a record bounds the result.
+const RECORD: MemoryBound = MemoryBound { constant_bytes: 4 * RECORD_BYTES_MAX, factor: 1024 };
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let mut parts = bytes.splitn(2, |byte| *byte == 0);
     let (text, payload) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let _ = Record::decode(Some(text), Some(payload));
-    for format in [Format::Avro, Format::Json, Format::Protobuf] {
-        let parse = |text: String| Parsed::new(&Source { format, text, references: Vec::new() });
+    for (format, bound) in [(Format::Avro, AVRO), (Format::Json, JSON_SCHEMA), (Format::Protobuf, PROTOBUF)] {
+        let parse = |text: String| {
+            let source = Source { format, text, references: Vec::new() };
+            bound.check(source.text.len(), || Parsed::new(&source))
+        };
         let Ok(schema) = parse(String::from_utf8_lossy(text).into()) else { continue };
         if let Ok(stored) = schema.text(false).and_then(parse) {
             assert_eq!(stored.record_names(), schema.record_names());
         }
-        if let Ok(json) = schema.decode(payload) {
+        if let Ok(json) = RECORD.check(bytes.len(), || schema.decode(payload)) {
             assert!(!json.contains('\n'));
         }
-        if schema.encode(payload, None).is_ok() {
+        if RECORD.check(bytes.len(), || schema.encode(payload, None)).is_ok() {
             assert!(Json::parse(payload).is_ok());
         }
     }

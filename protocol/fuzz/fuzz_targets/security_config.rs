@@ -1,4 +1,5 @@
 //! Any text as JAAS configuration, provider references, Kerberos rules, a DIGEST-MD5 response or PEM: a result or an error.
+//! JAAS is parsed in bounded memory.
 
 #![no_main]
 
@@ -7,9 +8,15 @@ use kafka_tls::stores::{Source, trusted_certificates};
 use protocol::jaas::{parse_file, parse_modules, quote};
 use protocol::providers::Providers;
 use protocol::sasl::digest_md5::Response;
+use protocol_fuzz::MemoryBound;
 
-libfuzzer_sys::fuzz_target!(|text: &str| {
-    let _ = (parse_file(text), parse_modules(text), Response::parse(text.as_bytes(), ""));
+const JAAS: MemoryBound = MemoryBound { constant_bytes: 4 << 10, factor: 256 };
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let text = &*String::from_utf8_lossy(bytes);
+    let _ = JAAS.check(text.len(), || parse_file(text));
+    let _ = JAAS.check(text.len(), || parse_modules(text));
+    let _ = Response::parse(text.as_bytes(), "");
     let modules = parse_modules(&format!("M required a={};", quote(text))).expect("a quoted value");
     assert_eq!(modules[0].option("a"), Some(text));
     assert_eq!(Providers::default().literal_part(text), text);
