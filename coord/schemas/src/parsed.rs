@@ -127,7 +127,7 @@ impl Parsed {
         let json = Json::parse(json)?;
         match &self.0 {
             Kind::Avro(schema) => avro::encode(schema, &json, is_standard),
-            Kind::Protobuf(schema) => protobuf::encode(schema, &json.to_string(), message),
+            Kind::Protobuf(schema) => protobuf::encode(schema, &json, message),
             Kind::Json(schema) => {
                 let payload = json.to_string().into_bytes();
                 schema.validate(&payload).map(|()| payload)

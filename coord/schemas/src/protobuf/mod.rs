@@ -2,6 +2,7 @@
 
 mod built_in;
 mod compatibility;
+mod input;
 mod parse;
 mod print;
 mod records;

@@ -3,9 +3,11 @@
 use prost_reflect::prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value};
 
+use super::input::Input;
 use super::parse::Protobuf;
 use crate::avro::{read_long, write_long};
 use crate::error::{Invalid, invalid};
+use crate::json::Json;
 
 /// The ways to read a payload. There may be two for a message that is nested after a map: see [`Protobuf::is_written`].
 pub fn read(schema: &Protobuf, mut payload: &[u8]) -> Result<Vec<DynamicMessage>, Invalid> {
@@ -48,7 +50,7 @@ pub fn decode(schema: &Protobuf, payload: &[u8]) -> Result<String, Invalid> {
     String::from_utf8(serializer.into_inner()).map_err(Invalid::new)
 }
 
-pub fn encode(schema: &Protobuf, json: &str, name: Option<&str>) -> Result<Vec<u8>, Invalid> {
+pub fn encode(schema: &Protobuf, json: &Json, name: Option<&str>) -> Result<Vec<u8>, Invalid> {
     let descriptor = select(schema, name)?;
     // A descriptor's path alternates between field numbers and indexes.
     let indexes: Vec<i32> = descriptor.path().iter().skip(1).step_by(2).copied().collect();
@@ -57,8 +59,7 @@ pub fn encode(schema: &Protobuf, json: &str, name: Option<&str>) -> Result<Vec<u
         write_long(&mut payload, indexes.len() as i64);
     }
     indexes.iter().for_each(|index| write_long(&mut payload, (*index).into()));
-    let message = DynamicMessage::deserialize(descriptor, &mut serde_json::Deserializer::from_str(json))
-        .map_err(Invalid::new)?;
+    let message = DynamicMessage::deserialize(descriptor, Input(json)).map_err(Invalid::new)?;
     check_required(&message)?;
     payload.extend(message.encode_to_vec());
     if read(schema, &payload)?.len() > 1 {

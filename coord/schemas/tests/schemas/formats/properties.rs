@@ -58,6 +58,15 @@ proptest! {
     }
 
     #[test]
+    fn protobuf_stores_the_nearest_double(any_size in prop::num::f64::NORMAL, ordinary in -1000.0..1000.0_f64) {
+        let schema = parse(Format::Protobuf, "message M { optional double v = 1; }");
+        for value in [any_size, ordinary, 472.749_088_665_466_84] {
+            let payload = schema.encode(format!(r#"{{"v":{value:?}}}"#).as_bytes(), None)?;
+            prop_assert_eq!(&payload[2..], &value.to_le_bytes());
+        }
+    }
+
+    #[test]
     fn avro_records_survive_encoding(long: i64, map in btree_map(".{0,4}", vec(".{0,4}", 0..3), 0..3), at: Index, byte: u8) {
         let (schema, value) = (parse(Format::Avro, AVRO), serde_json::json!({ "next": null, "long": long, "map": map }));
         let mut payload = schema.encode(value.to_string().as_bytes(), None)?;
