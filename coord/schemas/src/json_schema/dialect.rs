@@ -27,13 +27,18 @@ fn places_of(value: &Value) -> usize {
     value.as_f64().and_then(|number| Some(number.to_string().split_once('.')?.1.len())).unwrap_or(0)
 }
 
-/// Ids and anchors are resolved already.
-pub fn adapt(schema: &mut Map<String, Value>) {
+/// Returns false if the schema may now accept more values than it should. Ids and anchors are resolved already.
+pub fn adapt(schema: &mut Map<String, Value>) -> bool {
+    let mut is_exact = !schema.get("format").is_some_and(Value::is_string);
     schema.retain(|key, value| match (key.as_str(), value) {
         ("$id" | "id" | "$anchor" | "format", Value::String(_))
         | ("title" | "description" | "$comment" | "examples", Value::Null) => false,
         ("$schema", Value::String(url)) => Draft::from_url(url).is_some() && url.contains("draft"),
-        ("pattern", Value::String(pattern)) => translated(pattern).map(|new| *pattern = new).is_some(),
+        ("pattern", Value::String(pattern)) => {
+            let is_supported = translated(pattern).map(|new| *pattern = new).is_some();
+            is_exact &= is_supported;
+            is_supported
+        }
         ("required" | "enum", Value::Array(values)) => {
             let mut seen = BTreeSet::new();
             values.retain(|value| seen.insert(value.to_string()));
@@ -44,17 +49,22 @@ pub fn adapt(schema: &mut Map<String, Value>) {
     if let Some(Value::Object(patterns)) = schema.get_mut("patternProperties") {
         // An unsupported pattern may match any name.
         let replace = |(pattern, schema): (String, Value)| {
-            translated(&pattern).map_or((String::new(), Map::new().into()), |new| (new, schema))
+            let new = translated(&pattern);
+            is_exact &= new.is_some();
+            new.map_or((String::new(), Map::new().into()), |new| (new, schema))
         };
         *patterns = std::mem::take(patterns).into_iter().map(replace).collect();
     }
     let is_inexact = |step: f64| (step * 1024.0).fract() > 0.0;
-    if schema.get("multipleOf").and_then(Value::as_f64).is_some_and(is_inexact)
-        && let Some(format) =
+    if schema.get("multipleOf").and_then(Value::as_f64).is_some_and(is_inexact) {
+        is_exact = false;
+        if let Some(format) =
             schema.remove("multipleOf").and_then(|step| DECIMAL_PLACES.get(places_of(&step) - 1))
-    {
-        schema.insert("format".to_owned(), format.name.into());
+        {
+            schema.insert("format".to_owned(), format.name.into());
+        }
     }
+    is_exact
 }
 
 /// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the validator to report.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Map, Value};
 use url::Url;
 
 use crate::error::{Invalid, invalid};
@@ -12,6 +13,7 @@ const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
 /// Keywords whose members have arbitrary names.
 const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
+const ESCAPED_IN_POINTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'~');
 
 /// A document's index and a JSON pointer.
 pub type Location = (usize, String);
@@ -21,10 +23,22 @@ pub fn document_url(index: usize) -> String {
     format!("schema:///{index}")
 }
 
+/// The `$ref` for a location.
+pub fn url_of((index, pointer): &Location) -> String {
+    format!("{}#{}", document_url(*index), utf8_percent_encode(pointer, ESCAPED_IN_POINTERS))
+}
+
+pub fn object_at<'a>(
+    documents: &'a mut [Value],
+    (index, pointer): &Location,
+) -> Option<&'a mut Map<String, Value>> {
+    documents[*index].pointer_mut(pointer)?.as_object_mut()
+}
+
 /// What is found in the documents.
 #[derive(Default)]
 pub struct Links {
-    /// All schema objects.
+    /// All schema objects, each after those that it contains.
     pub objects: Vec<Location>,
     identified: BTreeMap<String, Location>,
     /// The objects with a `$ref`, their base URL, and its text.

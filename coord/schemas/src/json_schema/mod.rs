@@ -5,6 +5,7 @@ mod compatibility;
 mod dialect;
 mod links;
 mod parse;
+mod relax;
 
 pub use compatibility::problems;
 pub use parse::JsonSchema;

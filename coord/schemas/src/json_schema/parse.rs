@@ -3,22 +3,23 @@
 use std::cell::OnceCell;
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde_json::{Map, Value};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
 
 use super::dialect::{DECIMAL_PLACES, adapt};
-use super::links::{Links, Location, document_url};
+use super::links::{Links, Location, document_url, object_at, url_of};
+use super::relax::relax;
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
 use crate::source::Source;
-
-const ESCAPED_IN_POINTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'~');
 
 pub struct JsonSchema {
     pub text: Json,
     /// The schema, then its references. Each `$ref` is rewritten to a [`document_url`] and a pointer.
     pub documents: Vec<Value>,
     objects: Vec<Location>,
+    /// Each object with a `$ref`, and its target.
+    refs: Vec<(Location, Location)>,
     validator: OnceCell<Result<(Schemas, SchemaIndex), Invalid>>,
 }
 
@@ -36,14 +37,13 @@ impl JsonSchema {
             ));
         }
         let links = Links::of(&named);
-        let targets = links.targets(&named)?;
+        let refs = links.targets(&named)?;
         let mut documents: Vec<Value> = named.into_iter().map(|(_, document)| document).collect();
-        for (from, (index, pointer)) in targets {
-            let target =
-                format!("{}#{}", document_url(index), utf8_percent_encode(&pointer, ESCAPED_IN_POINTERS));
-            object_at(&mut documents, &from).map(|object| object.insert("$ref".to_owned(), target.into()));
+        for (from, target) in &refs {
+            object_at(&mut documents, from)
+                .map(|object| object.insert("$ref".to_owned(), url_of(target).into()));
         }
-        Ok(JsonSchema { text, documents, objects: links.objects, validator: OnceCell::new() })
+        Ok(JsonSchema { text, documents, objects: links.objects, refs, validator: OnceCell::new() })
     }
 
     /// The target of a schema's `$ref`.
@@ -78,9 +78,13 @@ impl JsonSchema {
 
     fn compile(&self) -> Result<(Schemas, SchemaIndex), Invalid> {
         let mut documents = self.documents.clone();
+        let mut inexact = Vec::new();
         for location in &self.objects {
-            object_at(&mut documents, location).into_iter().for_each(adapt);
+            if object_at(&mut documents, location).is_some_and(|object| !adapt(object)) {
+                inexact.push(location.clone());
+            }
         }
+        relax(&mut documents, &self.objects, &self.refs, inexact);
         let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
         // The default loader reads files. This one knows no scheme.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
@@ -96,13 +100,6 @@ impl JsonSchema {
             Err(error) => Err(invalid!("{error:#}")),
         }
     }
-}
-
-fn object_at<'a>(
-    documents: &'a mut [Value],
-    (index, pointer): &Location,
-) -> Option<&'a mut Map<String, Value>> {
-    documents[*index].pointer_mut(pointer)?.as_object_mut()
 }
 
 fn first_cause(mut error: &boon::ValidationError<'_, '_>) -> Invalid {

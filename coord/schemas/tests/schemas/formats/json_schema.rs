@@ -93,3 +93,31 @@ fn validation_accepts_what_clients_write() {
         );
     }
 }
+
+#[test]
+fn an_ignored_keyword_never_rejects_a_valid_record() {
+    // Each line has a schema, valid records, and an invalid one.
+    let table = r##"
+        {"type":"string","oneOf":[{"format":"ipv4"},{"format":"ipv6"}]} | "192.0.2.1" | "::1" | 1
+        {"oneOf":[{"type":"string","pattern":"^(?!a)"},{"type":"string","pattern":"^(?=a)"}]} | "a" | "b" | 1
+        {"type":"string","not":{"format":"email"}} | "a" | 1
+        {"type":"number","not":{"multipleOf":0.05}} | 0.01 | "a"
+        {"type":"object","not":{"patternProperties":{"^(?!a)":false}}} | {"b":1} | 1
+        {"if":{"format":"ipv4"},"then":{"maxLength":15},"else":{"minLength":20,"maxLength":21}} | "192.0.2.1" | "2001:db8:0:0:0:0:0:10" | "2001:db8:0:0:0:0:0:1000"
+        {"type":"string","if":{"format":"ipv4"},"then":false} | "a" | 1
+        {"$schema":"http://json-schema.org/draft-04/schema#","type":"string","if":{"type":"null","format":"a"},"else":{"maxLength":0}} | "a" | 1
+        {"$schema":"https://json-schema.org/draft/2020-12/schema","contains":{"format":"ipv4"},"maxContains":1} | ["192.0.2.1","a"] | []
+        {"type":"string","not":{"$ref":"#/definitions/a"},"definitions":{"a":{"allOf":[{"format":"ipv4"}]}}} | "a" | 1
+        {"items":{"$ref":"#/oneOf/0/oneOf/1"},"oneOf":[{"oneOf":[{"type":"array"},{"type":"string","format":"ipv4"}]}]} | ["192.0.2.1"] | [1]
+        {"format":"a","oneOf":[{"minimum":0},{"maximum":5}]} | 6 | 3
+        {"format":"a","not":{"pattern":"^a"}} | "b" | "a"
+    "##;
+    for line in table.trim().lines() {
+        let parts: Vec<&str> = line.split(" | ").collect();
+        let [schema, valid @ .., invalid] = &parts[..] else { panic!("{line}") };
+        let schema = parse(Json, schema);
+        valid.iter().for_each(|json| assert_eq!(schema.validate(json.as_bytes()), Ok(()), "{line}"));
+        assert!(schema.validate(invalid.as_bytes()).is_err(), "{line}");
+    }
+    assert_invalid(Json, &[(r#"{"not":{"format":"ipv4","type":"text"}}"#, "type")]);
+}
