@@ -122,7 +122,10 @@ impl Call<'_> {
             {
                 Ok(text.clone())
             }
-            _ => Err(Invalid::new(defect.clone()).into()),
+            _ => Err(Invalid::new(format!(
+                "{defect}. To accept it, set \"validateNewSchemas\": false with PUT /config or PUT /config/SUBJECT"
+            ))
+            .into()),
         }
     }
 

@@ -74,7 +74,7 @@ fn the_topic_of_another_registry_blocks_registrations_until_it_is_imported() {
 #[test]
 fn imported_defects_are_tolerated_or_reported() {
     let broker = RunningBroker::start(&FLAGS);
-    let odd = ORDER.replace("Order", "my-server.Order");
+    let odd = ORDER.replace("Order", "my-order");
     let line = |id: i32, schema: &str| json!({ "key": { "keytype": "SCHEMA" }, "value": { "subject": id.to_string(), "version": 1, "id": id, "schema": schema } });
     let report = brokerctl(
         &broker,
@@ -87,7 +87,7 @@ fn imported_defects_are_tolerated_or_reported() {
     assert!(try_brokerctl(&broker, &export, "").unwrap_err().1.contains("cannot copy '2' version 1"));
     registry(&target).expect("GET /mode/1 => !40409\nGET /mode/2 => !40409");
     registry(&broker).ok(&registration("1", "AVRO", &odd.replace("long", "double")));
-    registry(&broker).expect(&(registration("new", "AVRO", &odd) + " => !42201 my-server"));
+    registry(&broker).expect(&(registration("new", "AVRO", &odd) + " => !42201 validateNewSchemas"));
     registry(&broker).ok(r#"PUT /config {"validateNewSchemas":false}"#);
     registry(&broker).ok(&registration("new", "AVRO", &odd));
 }

@@ -75,7 +75,8 @@ impl Parser {
         let name =
             qualified(text(json, "name")?, json.get("namespace").and_then(Json::as_str).unwrap_or(outer));
         let namespace = split_name(&name).0;
-        name.split('.').for_each(|part| self.check_name(part));
+        // Confluent accepts any namespace, and Debezium derives it from names such as `my-server`.
+        self.check_name(split_name(&name).1);
         let mut annotations = annotations(json, &TYPE_KEYS)?;
         annotations.aliases.iter_mut().for_each(|alias| *alias = qualified(alias, namespace));
         annotations.custom.retain(|(key, _)| kind != "enum" || key != "default");

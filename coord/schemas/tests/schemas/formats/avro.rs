@@ -33,6 +33,7 @@ fn an_invalid_schema_is_rejected_with_its_cause() {
             (&record(r#"{"name":"a","type":"int","default":"1"}"#), "invalid default of field a"),
             (&record(r#"{"name":"a-b","type":"int"}"#), "invalid name"),
             (&record(r#"{"name":"a","type":"R","default":{}}"#), "deeply nested"),
+            (r#"{"type":"fixed","name":"a.b-c","size":1}"#, "invalid name"),
             (r#"["int","int"]"#, "duplicate union branch"),
             (&"[".repeat(100_000), "100"),
         ],
