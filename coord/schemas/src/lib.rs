@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `error`, `source` | errors; a schema's text with its references, and their limits |
 //! | [`json`] | JSON that keeps the order of keys and the digits of numbers |
+//! | `tokens`, `numbers` | the words of a text; one spelling for each number |
 //! | `avro`, `protobuf`, `json_schema` | parsing, printing, compatibility and records of each format |
 //! | `parsed` | one interface to the three formats |
 //! | [`registry`] | subjects, ids and settings. It never parses a schema. |
@@ -15,10 +16,12 @@ mod avro;
 mod error;
 pub mod json;
 mod json_schema;
+mod numbers;
 mod parsed;
 mod protobuf;
 pub mod registry;
 mod source;
+mod tokens;
 
 pub use error::Invalid;
 pub use parsed::Parsed;

@@ -5,7 +5,7 @@ use crate::error::{Invalid, invalid};
 use crate::json::Json;
 use crate::json_schema::{self, JsonSchema};
 use crate::protobuf::{self, Protobuf};
-use crate::source::{Format, RECORD_BYTES_MAX, Source};
+use crate::source::{Form, Format, RECORD_BYTES_MAX, Source};
 
 /// A parsed schema. A *payload* is a key or value without its schema id.
 pub struct Parsed(Kind);
@@ -30,7 +30,7 @@ impl Parsed {
     pub fn defect(&self) -> Option<Invalid> {
         match &self.0 {
             Kind::Avro(schema) => schema.defect.clone().or_else(|| avro::check_defaults(schema).err()),
-            Kind::Protobuf(_) => None,
+            Kind::Protobuf(schema) => schema.defect(),
             Kind::Json(schema) => schema.defect(),
         }
     }
@@ -46,9 +46,10 @@ impl Parsed {
     }
 
     fn print(&self, normalize: bool, resolve: bool) -> Result<String, Invalid> {
+        let form = if normalize { Form::Normal } else { Form::Written };
         match &self.0 {
-            Kind::Avro(schema) => avro::print(schema, normalize, resolve),
-            Kind::Protobuf(schema) => Ok(protobuf::print(schema, normalize)),
+            Kind::Avro(schema) => avro::print(schema, form, resolve),
+            Kind::Protobuf(schema) => Ok(protobuf::print(schema, form)),
             Kind::Json(schema) if normalize => Ok(schema.text.sorted().to_string()),
             Kind::Json(schema) => Ok(schema.text.to_string()),
         }
@@ -59,13 +60,22 @@ impl Parsed {
         if let Kind::Protobuf(schema) = &self.0 { Ok(schema.serialized()) } else { self.text(false) }
     }
 
-    /// What the normal form omits although it affects how records name their message.
-    pub fn layout(&self) -> String {
-        if let Kind::Protobuf(schema) = &self.0 {
-            Vec::from_iter(schema.pinned_entries()).join(" ")
-        } else {
-            String::new()
-        }
+    /// Three texts that tell schemas apart. `normalize` says how this schema would be stored.
+    ///
+    /// The first is the same for all spellings of a schema. The others are for Protobuf, where clients may reorder declarations although
+    /// that changes the meaning of some records. The second has the positions of nested messages as Java counts them, and the defaults of
+    /// enums. The third has the positions as protoc counts them.
+    pub fn identity(&self, normalize: bool) -> Result<[String; 3], Invalid> {
+        let only = |text| [text, String::new(), String::new()];
+        Ok(match &self.0 {
+            Kind::Avro(schema) => only(avro::print(schema, Form::Identity, true)?),
+            Kind::Protobuf(schema) => [
+                protobuf::print(schema, Form::Identity),
+                schema.positions(&|entry| !normalize && schema.is_written(entry)) + &schema.enum_defaults(),
+                schema.positions(&|_| true),
+            ],
+            Kind::Json(schema) => only(schema.identity()),
+        })
     }
 
     /// The names from which serializers derive subjects.

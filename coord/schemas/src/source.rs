@@ -57,6 +57,24 @@ pub struct Source {
     pub references: Vec<(String, String)>,
 }
 
+impl Source {
+    /// Whether the text is a Protobuf file descriptor in base64.
+    pub fn is_descriptor(&self) -> bool {
+        self.format == Format::Protobuf && !self.text.contains([';', '{'])
+    }
+}
+
+/// How a schema is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// In the order in which it was written.
+    Written,
+    /// For `normalize=true`.
+    Normal,
+    /// The same for all spellings. It is only compared, never stored.
+    Identity,
+}
+
 /// Bounds the work of a compatibility check.
 #[derive(Debug, Default)]
 pub(crate) struct Steps(usize);

@@ -129,7 +129,7 @@ impl Call<'_> {
         }
     }
 
-    /// The latest of `versions` with the same text, or else with the same normal form. Only a lookup settles for another layout.
+    /// The latest of `versions` with the same text, or else another spelling of it.
     async fn equivalent(
         &self,
         versions: &[Arc<Version>],
@@ -154,17 +154,30 @@ impl Call<'_> {
         if let Some(version) = with_text(&inspection.text) {
             return Ok(Some(version));
         }
-        let mut similar = None;
-        for version in &candidates {
-            match self.fingerprint(version).await? {
-                Some(known) if known == inspection.fingerprint => return Ok(Some(Arc::clone(version))),
-                Some([form, _]) if is_lookup && form == inspection.fingerprint[0] => {
-                    similar = similar.or(Some(Arc::clone(version)))
-                }
-                _ => {}
+        self.closest(&candidates, basis, is_lookup).await
+    }
+
+    /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity) with the request.
+    async fn closest(
+        &self,
+        versions: &[&Arc<Version>],
+        basis: &Basis,
+        is_lookup: bool,
+    ) -> Result<Option<Arc<Version>>, Error> {
+        let (wanted, mut closest) = (self.inspect(basis).await?.fingerprint, None);
+        // A registration does not settle for other positions of messages. Only the senders of descriptors count them as protoc does.
+        let mut parts_min = if is_lookup { 1 } else { 2 + usize::from(basis.source.is_descriptor()) };
+        for version in versions {
+            let Some(known) = self.fingerprint(version).await? else { continue };
+            let parts = known.iter().zip(&wanted).take_while(|(known, wanted)| known == wanted).count();
+            if parts >= parts_min {
+                (closest, parts_min) = (Some(Arc::clone(version)), parts + 1);
+            }
+            if parts == wanted.len() {
+                break;
             }
         }
-        Ok(similar)
+        Ok(closest)
     }
 
     async fn fingerprint(&self, version: &Version) -> Result<Option<Fingerprint>, Error> {
@@ -314,8 +327,8 @@ impl Call<'_> {
             return Ok(Some(version));
         }
         self.admin.schemas.read(|state| state.check_writable(subject))?;
-        let schema = if basis.mode == Mode::Import {
-            self.imported(schema, &basis).await?
+        let stored = if basis.mode == Mode::Import {
+            self.imported(schema.clone(), &basis).await?
         } else {
             self.checked(subject, &schema, &basis).await?
         };
@@ -326,7 +339,7 @@ impl Call<'_> {
             if !Basis::of(state, subject, &schema)?.is_same(&basis) {
                 return Ok(Vec::new());
             }
-            let (version, records) = state.register(subject, &schema, wanted)?;
+            let (version, records) = state.register(subject, &stored, wanted)?;
             registered = Some(version);
             Ok(records)
         };
@@ -338,11 +351,7 @@ impl Call<'_> {
     async fn imported(&self, schema: Schema, basis: &Basis) -> Result<Schema, Response> {
         self.caller.require_on_cluster(Operation::AlterConfigs)?;
         let text = self.inspect(basis).await?.text.clone();
-        Ok(if schema.format == Format::Protobuf && !schema.text.contains([';', '{']) {
-            Schema { text, ..schema }
-        } else {
-            schema
-        })
+        Ok(if basis.source.is_descriptor() { Schema { text, ..schema } } else { schema })
     }
 
     async fn checked(&self, subject: &str, schema: &Schema, basis: &Basis) -> Result<Schema, Error> {

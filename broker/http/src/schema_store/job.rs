@@ -42,7 +42,6 @@ pub enum Operation {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Inspection {
     pub text: String,
-    /// A hash of the normal form.
     pub fingerprint: Fingerprint,
     pub record_names: Vec<String>,
     pub defect: Option<String>,

@@ -59,8 +59,10 @@ fn perform(operation: &Operation, schema: &Parsed, input: &[u8], cache: &mut Cac
     Ok(match operation {
         Operation::Inspect(normalize) => job::to_json(&Inspection {
             text: schema.text(*normalize)?,
-            fingerprint: [schema.resolved(true)?, if *normalize { String::new() } else { schema.layout() }]
-                .map(|text| sha256(&[text.as_bytes()])),
+            fingerprint: schema.identity(*normalize)?.map(|text| {
+                let hash = sha256(&[text.as_bytes()]);
+                std::array::from_fn(|index| hash[index])
+            }),
             record_names: schema.record_names(),
             defect: schema.defect().map(|defect| defect.to_string()),
         }),

@@ -5,19 +5,24 @@ use std::collections::BTreeSet;
 use super::model::{Annotations, Avro, Field, Kind, TypeId, split_name};
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
-use crate::source::NESTING_MAX;
+use crate::numbers;
+use crate::source::{Form, NESTING_MAX};
 
 type Members = Vec<(String, Json)>;
 
 struct Printer<'a> {
     schema: &'a Avro,
-    normalize: bool,
+    form: Form,
     resolve: bool,
     printed: BTreeSet<&'a str>,
 }
 
-pub fn print(schema: &Avro, normalize: bool, resolve: bool) -> Result<String, Invalid> {
-    Ok(Printer { schema, normalize, resolve, printed: BTreeSet::new() }.any(schema.root, "", 0)?.to_string())
+pub fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, Invalid> {
+    let mut json = Printer { schema, form, resolve, printed: BTreeSet::new() }.any(schema.root, "", 0)?;
+    if form == Form::Identity {
+        numbers::canonicalize(&mut json);
+    }
+    Ok(json.to_string())
 }
 
 fn member(key: &str, value: impl Into<Json>) -> (String, Json) {
@@ -77,15 +82,30 @@ impl<'a> Printer<'a> {
         let mut members =
             vec![member("name", &*field.name), member("type", self.any(field.type_id, outer, depth)?)];
         members.extend(field.annotations.doc.as_deref().map(|doc| member("doc", doc)));
-        members.extend(field.default.as_ref().map(|default| member("default", self.value(default))));
+        members.extend(field.default.as_ref().map(|default| member("default", self.default(field, default))));
         members.extend(field.order.as_deref().map(|order| member("order", order)));
         members.extend(self.aliases(&field.annotations, ""));
         members.extend(self.custom(&field.annotations));
         Ok(Json::Object(members))
     }
 
+    /// Clients round the default of a float or a double, which may also be written as a string.
+    fn default(&self, field: &Field, default: &Json) -> Json {
+        let rounded = match (&self.schema.types[field.type_id].kind, default) {
+            _ if self.form != Form::Identity => None,
+            (Kind::Float, Json::Number(text) | Json::String(text)) => {
+                text.parse::<f32>().ok().map(|it| format!("{it:e}"))
+            }
+            (Kind::Double, Json::Number(text) | Json::String(text)) => {
+                text.parse::<f64>().ok().map(|it| format!("{it:e}"))
+            }
+            _ => None,
+        };
+        rounded.map_or_else(|| self.value(default), Json::Number)
+    }
+
     fn value(&self, value: &Json) -> Json {
-        if self.normalize { value.sorted() } else { value.clone() }
+        if self.form == Form::Written { value.clone() } else { value.sorted() }
     }
 
     fn custom(&self, annotations: &Annotations) -> Members {
@@ -98,8 +118,11 @@ impl<'a> Printer<'a> {
             false => format!(".{alias}"),
         };
         let mut aliases: Vec<String> = annotations.aliases.iter().map(spelled).collect();
-        if self.normalize {
+        if self.form != Form::Written {
             aliases.sort();
+        }
+        if self.form == Form::Identity {
+            aliases.dedup();
         }
         (!aliases.is_empty())
             .then(|| member("aliases", Json::Array(aliases.into_iter().map(Json::String).collect())))

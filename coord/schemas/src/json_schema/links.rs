@@ -9,7 +9,7 @@ use url::Url;
 use crate::error::{Invalid, invalid};
 
 /// Keywords whose values are data.
-const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
+pub const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
 /// Keywords whose members have arbitrary names.
 const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];

@@ -7,10 +7,11 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use super::dialect::{DECIMAL_PLACES, adapt};
-use super::links::{Links, Location, document_url, object_at, url_of};
+use super::links::{LITERALS, Links, Location, document_url, object_at, url_of};
 use super::relax::relax;
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
+use crate::numbers;
 use crate::source::Source;
 
 pub struct JsonSchema {
@@ -44,6 +45,14 @@ impl JsonSchema {
                 .map(|object| object.insert("$ref".to_owned(), url_of(target).into()));
         }
         Ok(JsonSchema { text, documents, objects: links.objects, refs, validator: OnceCell::new() })
+    }
+
+    /// A text that is the same for all spellings.
+    pub fn identity(&self) -> String {
+        let mut json = self.text.sorted();
+        numbers::canonicalize(&mut json);
+        sort_required(&mut json);
+        json.to_string()
     }
 
     /// The target of a schema's `$ref`.
@@ -99,6 +108,23 @@ impl JsonSchema {
             Err(boon::CompileError::ValidationError { src, .. }) => Err(first_cause(&src)),
             Err(error) => Err(invalid!("{error:#}")),
         }
+    }
+}
+
+fn sort_required(json: &mut Json) {
+    match json {
+        Json::Array(elements) => elements.iter_mut().for_each(sort_required),
+        Json::Object(members) => {
+            for (key, value) in members.iter_mut().filter(|(key, _)| !LITERALS.contains(&key.as_str())) {
+                match value {
+                    Json::Array(names) if key == "required" => {
+                        names.sort_by(|a, b| a.as_str().cmp(&b.as_str()))
+                    }
+                    other => sort_required(other),
+                }
+            }
+        }
+        _ => {}
     }
 }
 

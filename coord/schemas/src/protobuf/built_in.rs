@@ -1,6 +1,12 @@
-//! The imports that serializers send no reference for. prost-reflect has those in `google/protobuf/`.
+//! The imports that serializers send no reference for. prost-reflect has most of those in `google/protobuf/`.
 //!
-//! The field names and numbers are those of Google's googleapis and of Confluent's clients, both under Apache-2.0.
+//! The field names and numbers are those of Google's googleapis and of Confluent's clients, both under Apache-2.0, and of Google's
+//! protobuf, under BSD-3-Clause.
+
+/// The import that defines Confluent's options.
+pub const META: &str = "confluent/meta.proto";
+/// The number of each of those options.
+pub const META_NUMBER: u32 = 1088;
 
 /// Whether serializers assume that the registry knows this import.
 pub fn is_built_in(name: &str) -> bool {
@@ -10,6 +16,7 @@ pub fn is_built_in(name: &str) -> bool {
 pub fn source(name: &str) -> Option<String> {
     let (directory, file) = name.strip_suffix(".proto")?.rsplit_once('/')?;
     let body = match (directory, file) {
+        ("google/protobuf", _) => return language_features(file),
         ("google/type", _) => google_type(file)?,
         ("confluent", "meta") => {
             "import 'google/protobuf/descriptor.proto';
@@ -27,6 +34,32 @@ pub fn source(name: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!("syntax = 'proto3'; package {}; {body}", directory.replace('/', ".")))
+}
+
+fn language_features(file: &str) -> Option<String> {
+    let body = match file {
+        "cpp_features" => {
+            "extend google.protobuf.FeatureSet { CppFeatures cpp = 1000; }
+            message CppFeatures { bool legacy_closed_enum = 1; StringType string_type = 2; bool enum_name_uses_string_view = 3;
+            enum StringType { STRING_TYPE_UNKNOWN = 0; VIEW = 1; CORD = 2; STRING = 3; } }"
+        }
+        "java_features" => {
+            "extend google.protobuf.FeatureSet { JavaFeatures java = 1001; }
+            message JavaFeatures { bool legacy_closed_enum = 1; Utf8Validation utf8_validation = 2; bool large_enum = 3;
+            bool use_old_outer_classname_default = 4; NestInFileClass nest_in_file_class = 5;
+            enum Utf8Validation { UTF8_VALIDATION_UNKNOWN = 0; DEFAULT = 1; VERIFY = 2; }
+            enum NestInFileClass { NEST_IN_FILE_CLASS_UNKNOWN = 0; NO = 1; YES = 2; LEGACY = 3; } }"
+        }
+        "go_features" => {
+            "extend google.protobuf.FeatureSet { GoFeatures go = 1002; }
+            message GoFeatures { bool legacy_unmarshal_json_enum = 1; APILevel api_level = 2; StripEnumPrefix strip_enum_prefix = 3;
+            enum APILevel { API_LEVEL_UNSPECIFIED = 0; API_OPEN = 1; API_HYBRID = 2; API_OPAQUE = 3; }
+            enum StripEnumPrefix { STRIP_ENUM_PREFIX_UNSPECIFIED = 0; STRIP_ENUM_PREFIX_KEEP = 1;
+            STRIP_ENUM_PREFIX_GENERATE_BOTH = 2; STRIP_ENUM_PREFIX_STRIP = 3; } }"
+        }
+        _ => return None,
+    };
+    Some(format!("edition = '2023'; package pb; import 'google/protobuf/descriptor.proto'; {body}"))
 }
 
 fn google_type(file: &str) -> Option<&'static str> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::parse::Protobuf;
-use super::print::declared_oneof;
+use super::print::{declared_oneof, local_name};
 use crate::source::PROBLEMS_MAX;
 
 struct Checker<'a> {
@@ -30,7 +30,7 @@ pub fn problems(reader: &Protobuf, writer: &Protobuf) -> Vec<String> {
     }
     let mut seen = BTreeSet::new();
     while let Some((read, written)) = checker.pending.pop() {
-        if seen.insert(written.full_name().to_owned()) {
+        if seen.insert([&read, &written].map(|message| message.full_name().to_owned())) {
             checker.fields(&read, &written);
             checker.oneofs(&read, &written);
         }
@@ -63,7 +63,7 @@ impl Checker<'_> {
                 _ if ours.is_map() != theirs.is_map() || ours.is_group() != theirs.is_group() => {
                     "FIELD_KIND_CHANGED"
                 }
-                (Some(read), Some(written)) if ours.is_map() || read.full_name() == written.full_name() => {
+                (Some(read), Some(written)) if ours.is_map() || have_same_name(read, written) => {
                     self.pending.push((read.clone(), written.clone()));
                     continue;
                 }
@@ -111,22 +111,37 @@ impl Checker<'_> {
                     "the writer can set several of these fields",
                 );
             }
-            let Some(former) = writer.oneofs().find(|former| former.name() == oneof.name()) else { continue };
-            let is_member = |number| {
-                reader.get_field(number).and_then(|field| field.containing_oneof()).as_ref() == Some(&oneof)
-            };
-            for field in former.fields().filter(|field| !is_member(field.number())) {
-                self.fail("ONEOF_FIELD_REMOVED", field.full_name(), "the reader's oneof lacks this field");
+        }
+        // A member may move elsewhere, but can be removed only with its whole oneof. Renaming the oneof does not hide that.
+        let names: BTreeSet<String> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
+        for former in writer.oneofs().filter(|oneof| !oneof.is_synthetic()) {
+            let removed: Vec<_> =
+                former.fields().filter(|field| reader.get_field(field.number()).is_none()).collect();
+            if names.contains(former.name()) || removed.len() < former.fields().len() {
+                for field in removed {
+                    self.fail(
+                        "ONEOF_FIELD_REMOVED",
+                        field.full_name(),
+                        "the reader lacks this member of a oneof",
+                    );
+                }
             }
         }
     }
 }
 
+/// The type of a field may move to another package.
+fn have_same_name(one: &MessageDescriptor, other: &MessageDescriptor) -> bool {
+    local_name(one.full_name(), one.package_name()) == local_name(other.full_name(), other.package_name())
+}
+
 /// The label, if the text has one.
 fn label(schema: &Protobuf, field: &FieldDescriptor) -> Option<Cardinality> {
+    let file = field.parent_file();
+    let is_proto2 = !schema.is_proto3(&file) && schema.edition(&file).is_none();
     let is_explicit = field.cardinality() != Cardinality::Optional
         || field.field_descriptor_proto().proto3_optional()
-        || !schema.is_proto3(&field.parent_file()) && field.containing_oneof().is_none();
+        || is_proto2 && field.containing_oneof().is_none();
     is_explicit.then(|| field.cardinality())
 }
 

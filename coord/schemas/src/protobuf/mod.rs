@@ -1,7 +1,9 @@
-//! Protocol Buffers, in the syntaxes proto2 and proto3.
+//! Protocol Buffers, in the syntaxes proto2 and proto3, and the editions 2023 and 2024.
 
 mod built_in;
 mod compatibility;
+mod dialect;
+mod editions;
 mod input;
 mod parse;
 mod print;

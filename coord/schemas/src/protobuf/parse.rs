@@ -7,7 +7,9 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, Syntax};
 
-use super::built_in;
+use super::built_in::{self, META, META_NUMBER};
+use super::dialect::{self, Notes};
+use super::editions::{self, Edition};
 use crate::error::{Invalid, invalid};
 use crate::source::{NESTING_MAX, Source};
 
@@ -15,25 +17,52 @@ use crate::source::{NESTING_MAX, Source};
 const ROOT: &str = "default";
 /// As in protoc. Clients cannot load deeper descriptors.
 const MESSAGE_NESTING_MAX: usize = 32;
+/// How an option with [`META_NUMBER`] starts in a descriptor.
+const META_TAG: [u8; 2] = [0x82, 0x44];
 
 pub struct Protobuf {
+    /// For records and compatibility.
     pub file: FileDescriptor,
+    /// For printing. It differs from `file` only if there are [`editions`].
+    pub declared: FileDescriptor,
+    /// See [`Notes::visibilities`].
+    pub visibilities: BTreeMap<String, String>,
     /// The type of each field as it was written, by the field's full name.
     pub written_types: BTreeMap<String, String>,
     /// The nested messages that the text spells out, as opposed to the entry types that `map<…>` implies.
     written_messages: BTreeSet<String>,
     /// The pool has some of these as proto2: see [`has_similar_names`].
     proto3_files: BTreeSet<String>,
+    editions: BTreeMap<String, Edition>,
 }
 
 impl Protobuf {
     pub fn parse(source: &Source) -> Result<Protobuf, Invalid> {
-        let (pool, written_types, written_messages, proto3_files) = Default::default();
-        let mut linker = Linker { source, pool, written_types, written_messages, proto3_files };
-        linker.add(ROOT, &source.text, 0)?;
-        let file = linker.pool.get_file_by_name(ROOT).expect("it was added");
-        let Linker { written_types, written_messages, proto3_files, .. } = linker;
-        Ok(Protobuf { file, written_types, written_messages, proto3_files })
+        let (pool, written_types, written_messages, proto3_files, editions) = Default::default();
+        let mut linker = Linker { source, pool, written_types, written_messages, proto3_files, editions };
+        let visibilities = linker.add(ROOT, &source.text, 0)?.visibilities;
+        let Linker { mut pool, written_types, written_messages, proto3_files, editions, .. } = linker;
+        let declared = pool.get_file_by_name(ROOT).expect("it was added");
+        if !editions.is_empty() {
+            pool = editions::with_features_applied(&pool, &editions)?;
+        }
+        let file = pool.get_file_by_name(ROOT).expect("it was added");
+        Ok(Protobuf { file, declared, visibilities, written_types, written_messages, proto3_files, editions })
+    }
+
+    pub fn defect(&self) -> Option<Invalid> {
+        let file = self.declared.file_descriptor_proto();
+        let is_empty = file.message_type.is_empty()
+            && file.enum_type.is_empty()
+            && file.service.is_empty()
+            && file.extension.is_empty()
+            && file.dependency.is_empty()
+            && file.options.is_none();
+        is_empty.then(|| invalid!("the .proto file is empty"))
+    }
+
+    pub fn edition(&self, file: &FileDescriptor) -> Option<Edition> {
+        self.editions.get(file.name()).copied()
     }
 
     pub fn is_proto3(&self, file: &FileDescriptor) -> bool {
@@ -59,11 +88,35 @@ impl Protobuf {
         pinned.map(|entry| entry.full_name().to_owned()).collect()
     }
 
+    /// The index of each nested message among its siblings. `counts` selects the map entries that take an index.
+    pub fn positions(&self, counts: &dyn Fn(&MessageDescriptor) -> bool) -> String {
+        let mut positions = Vec::new();
+        for parent in self.messages() {
+            let children = parent.child_messages().filter(|child| !child.is_map_entry() || counts(child));
+            positions.extend(
+                children.enumerate().filter(|(_, child)| !child.is_map_entry()).map(|(index, _)| index),
+            );
+        }
+        format!("{positions:?}")
+    }
+
+    /// The number of the first value of each enum.
+    pub fn enum_defaults(&self) -> String {
+        let own = self.file.parent_pool().all_enums().filter(|it| it.parent_file() == self.file);
+        let defaults = own.map(|it| {
+            (it.full_name().to_owned(), it.enum_descriptor_proto().value.first().map(|value| value.number()))
+        });
+        format!("{:?}", BTreeMap::from_iter(defaults))
+    }
+
     pub fn serialized(&self) -> String {
-        let syntax =
-            (self.is_proto3(&self.file) && self.file.syntax() == Syntax::Proto2).then(|| "proto3".to_owned());
-        let correction = FileDescriptorProto { syntax, ..Default::default() };
-        BASE64_STANDARD.encode([self.file.encode_to_vec(), correction.encode_to_vec()].concat())
+        let file = &self.declared;
+        let syntax = (self.is_proto3(file) && file.syntax() == Syntax::Proto2).then(|| "proto3".to_owned());
+        let correction = match self.edition(file) {
+            Some(edition) => edition.encode(),
+            None => FileDescriptorProto { syntax, ..Default::default() }.encode_to_vec(),
+        };
+        BASE64_STANDARD.encode([file.encode_to_vec(), correction].concat())
     }
 
     /// The file's messages, including nested ones.
@@ -79,48 +132,74 @@ struct Linker<'a> {
     written_messages: BTreeSet<String>,
     proto3_files: BTreeSet<String>,
     written_types: BTreeMap<String, String>,
+    editions: BTreeMap<String, Edition>,
 }
 
 impl Linker<'_> {
-    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<(), Invalid> {
+    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<Notes, Invalid> {
         let text = text.trim_start_matches('\u{feff}');
         let Ok(mut encoded) = BASE64_STANDARD.decode(text.trim()) else {
-            let file = parse_text(name, text)?;
-            self.prepare(&file, depth)?;
-            let syntax = self.syntax_for_pool(name, &file);
-            return self
-                .pool
-                .add_file_descriptor_proto(FileDescriptorProto { syntax, ..file })
-                .map_err(Invalid::new);
+            let (mut file, notes) = dialect::parse(name, text)?;
+            let changes = self.changes_for_pool(name, &file, &notes, depth)?;
+            file.syntax = changes.syntax;
+            file.dependency.extend(changes.dependency);
+            return self.pool.add_file_descriptor_proto(file).map(|()| notes).map_err(Invalid::new);
         };
-        // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the first.
         let file = FileDescriptorProto::decode(&*encoded)
             .map_err(|error| invalid!("expected .proto text or a file descriptor in base64: {error}"))?;
-        self.prepare(&file, depth)?;
-        encoded.extend(
-            FileDescriptorProto {
-                name: Some(name.to_owned()),
-                syntax: self.syntax_for_pool(name, &file),
-                ..Default::default()
-            }
-            .encode_to_vec(),
-        );
-        self.pool.decode_file_descriptor_proto(&*encoded).map_err(Invalid::new)
+        let notes = Notes {
+            edition: (file.syntax() == editions::SYNTAX).then(|| Edition::decode(&encoded)).transpose()?,
+            // A false match only adds an unused import.
+            uses_meta: encoded.windows(2).any(|pair| pair == META_TAG),
+            ..Notes::default()
+        };
+        // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the first.
+        encoded.extend(self.changes_for_pool(name, &file, &notes, depth)?.encode_to_vec());
+        self.pool.decode_file_descriptor_proto(&*encoded).map(|()| notes).map_err(Invalid::new)
     }
 
-    fn syntax_for_pool(&mut self, name: &str, file: &FileDescriptorProto) -> Option<String> {
+    /// Prepares the pool for a file. Returns the name, the syntax and the further imports that the file must have there.
+    fn changes_for_pool(
+        &mut self,
+        name: &str,
+        file: &FileDescriptorProto,
+        notes: &Notes,
+        depth: usize,
+    ) -> Result<FileDescriptorProto, Invalid> {
+        self.prepare(file, depth)?;
         self.proto3_files.extend((file.syntax() == "proto3").then(|| name.to_owned()));
-        if file.message_type.iter().any(has_similar_names) {
-            Some("proto2".to_owned())
-        } else {
-            file.syntax.clone()
+        if let Some(edition) = notes.edition {
+            self.editions.insert(name.to_owned(), edition);
+            self.import("google/protobuf/descriptor.proto", depth)?;
         }
+        // Kafka Connect's converter omits this import, which other clients need.
+        let mut dependency = Vec::new();
+        if notes.uses_meta && name != META && self.lacks_meta(file) {
+            self.import(META, depth + 1)?;
+            dependency.push(META.to_owned());
+        }
+        let needs_proto2 = notes.edition.is_some() || file.message_type.iter().any(has_similar_names);
+        let syntax = if needs_proto2 { Some("proto2".to_owned()) } else { file.syntax.clone() };
+        Ok(FileDescriptorProto { name: Some(name.to_owned()), syntax, dependency, ..Default::default() })
+    }
+
+    /// Whether a file neither imports Confluent's options nor has its own definition of them.
+    fn lacks_meta(&self, file: &FileDescriptorProto) -> bool {
+        !file.dependency.iter().any(|name| name == META)
+            && !file.extension.iter().any(|it| it.number() as u32 == META_NUMBER)
+            && !self
+                .pool
+                .all_extensions()
+                .any(|it| it.number() == META_NUMBER && it.parent_file().name() != META)
     }
 
     /// Checks what the pool would panic on, and adds the imports.
     fn prepare(&mut self, file: &FileDescriptorProto, depth: usize) -> Result<(), Invalid> {
-        if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")) {
-            return Err(invalid!("syntax {:?} is not supported; use proto2 or proto3", file.syntax()));
+        if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3" | editions::SYNTAX)) {
+            return Err(invalid!(
+                "syntax {:?} is not supported; use proto2, proto3 or an edition",
+                file.syntax()
+            ));
         }
         self.note_types(file.package(), &file.message_type, 0)?;
         file.dependency.iter().try_for_each(|name| self.import(name, depth + 1))
@@ -134,16 +213,15 @@ impl Linker<'_> {
             return Ok(());
         }
         if let Some(known) = DescriptorPool::global().get_file_by_name(name) {
-            self.prepare(known.file_descriptor_proto(), depth)?;
-            return self
-                .pool
-                .add_file_descriptor_proto(known.file_descriptor_proto().clone())
-                .map_err(Invalid::new);
+            let mut file = known.file_descriptor_proto().clone();
+            editions::add_recent_features(&mut file);
+            self.prepare(&file, depth)?;
+            return self.pool.add_file_descriptor_proto(file).map_err(Invalid::new);
         }
         let referenced = self.source.references.iter().rfind(|(known, _)| known == name);
         let text = referenced.map(|(_, text)| text.clone()).or_else(|| built_in::source(name));
         let text = text.ok_or_else(|| invalid!("import {name:?} is not among the references"))?;
-        self.add(name, &text, depth).map_err(|error| error.within(name))
+        self.add(name, &text, depth).map(drop).map_err(|error| error.within(name))
     }
 
     fn note_types(&mut self, scope: &str, messages: &[DescriptorProto], depth: usize) -> Result<(), Invalid> {
@@ -169,42 +247,8 @@ impl Linker<'_> {
 }
 
 /// The pool rejects proto3 fields such as `id` and `_id`, which protoc accepts. As proto2, they have a compatible encoding.
-fn has_similar_names(message: &DescriptorProto) -> bool {
+pub fn has_similar_names(message: &DescriptorProto) -> bool {
     let names: BTreeSet<String> =
         message.field.iter().map(|field| field.name().replace('_', "").to_lowercase()).collect();
     names.len() < message.field.len() || message.nested_type.iter().any(has_similar_names)
-}
-
-fn parse_text(name: &str, text: &str) -> Result<FileDescriptorProto, Invalid> {
-    check_nesting(text.as_bytes())?;
-    let file = protox_parse::parse(name, text).map_err(|error| {
-        let start = error.span().map_or(text.len(), |span| span.start);
-        if text.get(start..).is_some_and(|rest| rest.starts_with("edition")) {
-            return invalid!("editions are not supported; use proto2 or proto3");
-        }
-        invalid!("line {}: {error}", text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1)
-    })?;
-    Ok(FileDescriptorProto { source_code_info: None, ..file })
-}
-
-/// The parser recurses without a limit.
-fn check_nesting(mut rest: &[u8]) -> Result<(), Invalid> {
-    let mut depth = 0_usize;
-    while let Some(byte) = rest.split_off_first() {
-        let end: &[u8] = match (byte, rest.first()) {
-            (b'/', Some(b'/')) => b"\n",
-            (b'/', Some(b'*')) => b"*/",
-            (b'"' | b'\'', _) => std::slice::from_ref(byte),
-            _ => b"",
-        };
-        while !rest.is_empty() && !rest.starts_with(end) {
-            rest = &rest[if rest[0] == b'\\' && *byte != b'/' { rest.len().min(2) } else { 1 }..];
-        }
-        rest = rest.strip_prefix(end).unwrap_or(rest);
-        depth = (depth + usize::from(b"{[<".contains(byte))).saturating_sub(b"}]>".contains(byte).into());
-        if depth > NESTING_MAX {
-            return Err(invalid!("nesting exceeds {NESTING_MAX} levels"));
-        }
-    }
-    Ok(())
 }

@@ -5,42 +5,52 @@ use std::collections::{BTreeSet, VecDeque};
 use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::{
-    DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
-    OneofDescriptor, ServiceDescriptor, Value,
+    DynamicMessage, EnumDescriptor, EnumValueDescriptor, ExtensionDescriptor, FieldDescriptor, Kind,
+    MessageDescriptor, OneofDescriptor, ServiceDescriptor, Value,
 };
 
+use super::built_in::META;
 use super::parse::Protobuf;
+use crate::source::Form;
 
 const FIELD_NUMBER_MAX: i64 = (1 << 29) - 1;
+/// protoc removes these from the descriptors that serializers send.
+const SOURCE_ONLY_OPTIONS: [&str; 2] =
+    ["features.enforce_naming_style ", "features.default_symbol_visibility "];
 
 struct Printer<'a> {
     schema: &'a Protobuf,
-    normalize: bool,
+    form: Form,
     text: String,
     pinned_entries: BTreeSet<String>,
     depth: usize,
 }
 
-pub fn print(schema: &Protobuf, normalize: bool) -> String {
-    let (file, proto) = (&schema.file, schema.file.file_descriptor_proto());
-    let pinned_entries = if normalize { BTreeSet::new() } else { schema.pinned_entries() };
-    let mut printer = Printer { schema, normalize, pinned_entries, text: String::new(), depth: 0 };
-    printer.line(&format!("syntax = \"{}\";", if schema.is_proto3(file) { "proto3" } else { "proto2" }));
+pub fn print(schema: &Protobuf, form: Form) -> String {
+    let (file, proto) = (&schema.declared, schema.declared.file_descriptor_proto());
+    let pinned_entries = if form == Form::Written { schema.pinned_entries() } else { BTreeSet::new() };
+    let mut printer = Printer { schema, form, pinned_entries, text: String::new(), depth: 0 };
+    printer.line(&match schema.edition(file) {
+        Some(edition) => format!("edition = \"{}\";", edition.name),
+        None => format!("syntax = \"{}\";", if schema.is_proto3(file) { "proto3" } else { "proto2" }),
+    });
     if !file.package_name().is_empty() {
         printer.line(&format!("package {};", file.package_name()));
     }
-    let imports = proto.dependency.iter().zip(0..).map(|(name, index)| {
+    let imports =
+        proto.dependency.iter().zip(0..).filter(|(name, _)| form != Form::Identity || *name != META);
+    let imports = imports.map(|(name, index)| {
         let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
         format!("import {public}{};", literal(name))
     });
     printer.section(imports.collect());
     printer.options(&file.options());
     printer.blank();
-    let extensions: Vec<_> = file.extensions().collect();
+    let extensions = printer.ordered(file.extensions(), ExtensionDescriptor::name);
     file.messages().for_each(|message| printer.declaration(&message, &extensions));
-    file.enums().for_each(|enumeration| printer.enumeration(&enumeration));
+    printer.ordered(file.enums(), EnumDescriptor::name).iter().for_each(|it| printer.enumeration(it));
     extensions.iter().filter(|it| !it.is_group()).for_each(|extension| printer.extension(extension));
-    file.services().for_each(|service| printer.service(&service));
+    printer.ordered(file.services(), ServiceDescriptor::name).iter().for_each(|it| printer.service(it));
     printer.text
 }
 
@@ -50,6 +60,33 @@ pub fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
 }
 
 impl Printer<'_> {
+    fn is_edition(&self) -> bool {
+        self.schema.edition(&self.schema.declared).is_some()
+    }
+
+    /// Declarations whose order has no meaning.
+    fn ordered<T>(&self, declarations: impl Iterator<Item = T>, name: fn(&T) -> &str) -> Vec<T> {
+        let mut declarations: Vec<T> = declarations.collect();
+        if self.form == Form::Identity {
+            declarations.sort_by(|a, b| name(a).cmp(name(b)));
+        }
+        declarations
+    }
+
+    /// Opens the declaration of a message or an enum. Descriptors have no visibility, so the identity omits it.
+    fn open_type(&mut self, keyword: &str, full_name: &str, name: &str) {
+        let visibility =
+            self.schema.visibilities.get(local_name(full_name, self.schema.declared.package_name()));
+        match visibility.filter(|_| self.form != Form::Identity) {
+            Some(visibility) => self.open(&format!("{visibility} {keyword} {name}")),
+            None => self.open(&format!("{keyword} {name}")),
+        }
+    }
+
+    fn reserved_name(&self, name: &str) -> String {
+        format!("reserved {};", if self.is_edition() { name.to_owned() } else { literal(name) })
+    }
+
     fn line(&mut self, text: &str) {
         self.text.extend([&"  ".repeat(self.depth), text, "\n"]);
     }
@@ -72,8 +109,11 @@ impl Printer<'_> {
     }
 
     fn section(&mut self, mut lines: Vec<String>) {
-        if self.normalize {
+        if self.form != Form::Written {
             lines.sort();
+        }
+        if self.form == Form::Identity {
+            lines.dedup();
         }
         self.blank();
         lines.iter().for_each(|line| self.line(line));
@@ -81,7 +121,12 @@ impl Printer<'_> {
     }
 
     fn options(&mut self, options: &DynamicMessage) {
-        assignments(options, true).iter().for_each(|option| self.line(&format!("option {option};")));
+        for option in assignments(options, true) {
+            if self.form != Form::Identity || !SOURCE_ONLY_OPTIONS.iter().any(|name| option.starts_with(name))
+            {
+                self.line(&format!("option {option};"));
+            }
+        }
         self.blank();
     }
 
@@ -90,7 +135,7 @@ impl Printer<'_> {
         match extensions.iter().find(|it| it.is_group() && it.kind().as_message() == Some(message)) {
             Some(extension) => self.extension(extension),
             None => {
-                self.open(&format!("message {}", message.name()));
+                self.open_type("message", message.full_name(), message.name());
                 self.body(message);
             }
         }
@@ -103,23 +148,24 @@ impl Printer<'_> {
         };
         let reserved = message.reserved_ranges().map(|range| numbers("reserved", range));
         let extendable = message.extension_ranges().map(|range| numbers("extensions", range));
-        self.section(reserved.chain(message.reserved_names().map(reserved_name)).chain(extendable).collect());
+        let names = message.reserved_names().map(|name| self.reserved_name(name));
+        let lines = reserved.chain(names).chain(extendable).collect();
+        self.section(lines);
 
         let mut fields: Vec<FieldDescriptor> = message.fields().collect();
-        if !self.normalize {
+        if self.form == Form::Written {
             fields.sort_by_key(|field| field.path().last().copied());
         }
         // Maps and groups declare nested messages, which take positions among the others.
-        let maps: Vec<_> = message
-            .child_messages()
-            .filter(|child| self.is_implied_by_map(child))
-            .map(Kind::Message)
-            .collect();
+        let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
+        // Confluent's text has all fields before the nested messages, so the positions of maps get lost.
+        nested.retain(|child| self.form != Form::Identity || !child.is_map_entry());
+        let maps: Vec<_> =
+            nested.iter().filter(|child| self.is_implied_by_map(child)).cloned().map(Kind::Message).collect();
         let declares = |field: &&FieldDescriptor| maps.contains(&field.kind()) || field.is_group();
         let implicit: Vec<_> =
             fields.iter().filter(declares).filter_map(|field| field.kind().as_message().cloned()).collect();
-        let extensions: Vec<_> = message.child_extensions().collect();
-        let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
+        let extensions = self.ordered(message.child_extensions(), ExtensionDescriptor::name);
         let mut printed = Vec::new();
         for field in &fields {
             while let Some(earlier) =
@@ -146,7 +192,7 @@ impl Printer<'_> {
             .iter()
             .filter(|child| !implicit.contains(child))
             .for_each(|child| self.declaration(child, &extensions));
-        message.child_enums().for_each(|enumeration| self.enumeration(&enumeration));
+        self.ordered(message.child_enums(), EnumDescriptor::name).iter().for_each(|it| self.enumeration(it));
         extensions.iter().filter(|it| !it.is_group()).for_each(|extension| self.extension(extension));
         self.close();
     }
@@ -172,7 +218,7 @@ impl Printer<'_> {
     }
 
     fn type_name(&self, field: &str, kind: &Kind) -> String {
-        match (kind, self.schema.written_types.get(field).filter(|_| !self.normalize)) {
+        match (kind, self.schema.written_types.get(field).filter(|_| self.form == Form::Written)) {
             (Kind::Message(_) | Kind::Enum(_), Some(written)) => written.clone(),
             (Kind::Message(message), None) => format!(".{}", message.full_name()),
             (Kind::Enum(enumeration), None) => format!(".{}", enumeration.full_name()),
@@ -188,7 +234,8 @@ impl Printer<'_> {
         options: &DynamicMessage,
     ) {
         let mut settings = Vec::new();
-        settings.extend(field.default_value.as_ref().map(|value| match kind {
+        let is_proto3 = self.schema.is_proto3(&self.schema.declared);
+        settings.extend(field.default_value.as_ref().filter(|_| !is_proto3).map(|value| match kind {
             Kind::String => format!("default = {}", literal(value)),
             Kind::Bytes => format!("default = \"{value}\""),
             Kind::Float if let Ok(number) = value.parse::<f32>() => {
@@ -206,7 +253,7 @@ impl Printer<'_> {
         settings.extend(json_name.map(|name| format!("json_name = {}", literal(name))));
         settings.extend(assignments(options, true));
         let (name, number) = (field.name(), format!("{}{}", field.number(), bracketed(&settings)));
-        let is_proto2 = !self.schema.is_proto3(&self.schema.file);
+        let is_proto2 = !is_proto3 && !self.is_edition();
         let label = match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
@@ -232,16 +279,18 @@ impl Printer<'_> {
     }
 
     fn enumeration(&mut self, enumeration: &EnumDescriptor) {
-        self.open(&format!("enum {}", enumeration.name()));
+        self.open_type("enum", enumeration.full_name(), enumeration.name());
         self.options(&enumeration.options());
         let ranges = enumeration.reserved_ranges();
         let ranges = ranges.map(|range| {
             range_line("reserved", (*range.start()).into(), (*range.end()).into(), i32::MAX.into())
         });
-        self.section(ranges.chain(enumeration.reserved_names().map(reserved_name)).collect());
-        // The first value is the default, so their order stays.
+        let lines = ranges.chain(enumeration.reserved_names().map(|name| self.reserved_name(name))).collect();
+        self.section(lines);
+        // The first value is the default, so their order stays. Confluent's normalization does sort them.
         let declared = enumeration.enum_descriptor_proto().value.iter();
-        for value in declared.filter_map(|value| enumeration.get_value_by_name(value.name())) {
+        let values = declared.filter_map(|value| enumeration.get_value_by_name(value.name()));
+        for value in self.ordered(values, EnumValueDescriptor::name) {
             self.line(&format!(
                 "{} = {}{};",
                 value.name(),
@@ -284,15 +333,16 @@ fn range_line(keyword: &str, first: i64, last: i64, max: i64) -> String {
     }
 }
 
-fn reserved_name(name: &str) -> String {
-    format!("reserved {};", literal(name))
+/// A full name without its package.
+pub fn local_name<'a>(full_name: &'a str, package: &str) -> &'a str {
+    full_name.strip_prefix(package).unwrap_or(full_name).trim_start_matches('.')
 }
 
 fn bracketed(settings: &[String]) -> String {
     if settings.is_empty() { String::new() } else { format!(" [{}]", settings.join(", ")) }
 }
 
-fn camel_case(name: &str) -> String {
+pub fn camel_case(name: &str) -> String {
     let previous = std::iter::once(' ').chain(name.chars());
     let letters = name.chars().zip(previous).filter(|(letter, _)| *letter != '_');
     letters
@@ -322,6 +372,9 @@ fn assignments(message: &DynamicMessage, as_options: bool) -> Vec<String> {
         let values = values(value, &kind);
         // Java's parser wants a list where a field of a message repeats.
         match value {
+            Value::Message(features) if as_options && name == "features" => {
+                lines.extend(assignments(features, true).iter().map(|line| format!("features.{line}")))
+            }
             Value::List(_) | Value::Map(_) if !as_options => {
                 lines.push(format!("{name}: [{}]", values.join(", ")))
             }

@@ -54,7 +54,7 @@ pub struct Version {
     pub schema: Schema,
     /// Whether it is soft-deleted.
     pub is_deleted: bool,
-    /// A hash of the normal form, once it has been computed; `None` if the schema cannot be parsed.
+    /// Set once it has been computed; `None` if the schema cannot be parsed.
     pub fingerprint: OnceLock<Option<Fingerprint>>,
 }
 
@@ -268,5 +268,5 @@ pub(super) fn memory_bytes(value: &Value) -> usize {
     }
 }
 
-/// Hashes of a schema's normal form and of its [layout](crate::Parsed::layout).
-pub type Fingerprint = [[u8; 32]; 2];
+/// Hashes of the parts of a schema's [identity](crate::Parsed::identity).
+pub type Fingerprint = [[u8; 16]; 3];

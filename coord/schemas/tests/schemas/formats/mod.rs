@@ -1,6 +1,7 @@
 //! The three formats, through [`Parsed`].
 
 mod avro;
+mod editions;
 mod json_schema;
 mod properties;
 mod protobuf;

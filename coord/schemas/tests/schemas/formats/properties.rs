@@ -6,7 +6,7 @@ use schemas::Format;
 use schemas::json::Json;
 use serde_json::Value;
 
-use super::{parse, protobuf, try_parse};
+use super::{editions, parse, protobuf, try_parse};
 
 const AVRO: &str = r#"{"type":"record","name":"a.R","fields":[{"name":"next","type":["null","R"],"default":null},
     {"name":"long","type":"long"},{"name":"map","type":{"type":"map","values":{"type":"array","items":"string"}}}]}"#;
@@ -16,6 +16,8 @@ const SCHEMAS: &[(Format, &str)] = &[
     (Format::Json, JSON),
     (Format::Protobuf, protobuf::PROTO2),
     (Format::Protobuf, protobuf::PROTO3),
+    (Format::Protobuf, protobuf::OF_CONFLUENT),
+    (Format::Protobuf, editions::EDITION_2023),
 ];
 
 fn any_json() -> impl Strategy<Value = Value> {

@@ -1,3 +1,4 @@
+use base64::prelude::{BASE64_STANDARD, Engine};
 use schemas::Format::Protobuf;
 
 use super::{assert_invalid, assert_verdicts, parse, try_parse};
@@ -34,9 +35,56 @@ message M {
 extend M { repeated int32 more = 100 [packed = true]; }
 "#;
 
+/// Confluent's clients send and accept this, but protoc does not.
+pub const OF_CONFLUENT: &str = r#"
+syntax = "proto3";
+package my-db.2024.stock;
+message Value {
+  int32 shelf = 1 [default = -1, (confluent.field_meta) = { params: [ { key: "connect.type", value: "int16" } ], tags: ["PII"] }];
+  .my-db.2024.stock.Value.Part part = 2 [deprecated = true];
+  string user_id = 3 [default = "a, b]"];
+  string userId = 4 [deprecated = true, default = "c"];
+  message Part { optional bool id = 1; optional bool _id = 2; }
+}
+"#;
+
+#[test]
+fn what_confluent_accepts_is_stored_with_the_import_of_its_options() {
+    let text = parse(Protobuf, OF_CONFLUENT).text(false).unwrap();
+    for part in ["package my-db.2024.stock;", "import \"confluent/meta.proto\";", "int16"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let (stored, json) =
+        (parse(Protobuf, &text), r#"{"shelf":-3,"part":{"_id":true},"user_id":"a","userId":"b"}"#);
+    assert_eq!(stored.decode(&stored.encode(json.as_bytes(), None).unwrap()).unwrap(), json);
+    assert_eq!(stored.record_names()[0], "my-db.2024.stock.Value");
+}
+
+#[test]
+fn a_descriptor_keeps_the_options_whose_import_it_lacks() {
+    let schema = parse(Protobuf, OF_CONFLUENT);
+    let mut descriptor = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
+    let import = b"\x1a\x14confluent/meta.proto";
+    let at = descriptor.windows(import.len()).position(|bytes| bytes == import).unwrap();
+    descriptor.drain(at..at + import.len());
+    assert_eq!(parse(Protobuf, &BASE64_STANDARD.encode(descriptor)).text(true), schema.text(true));
+}
+
+#[test]
+fn the_type_of_a_field_may_move_to_another_package() {
+    let with = |package: &str, units: &str| {
+        let text = format!("import 'money.proto'; message M {{ optional {package}.Money price = 1; }}");
+        let money = format!("package {package}; message Money {{ optional {units} units = 1; }}");
+        try_parse(Protobuf, &text, &[("money.proto", &money)]).unwrap()
+    };
+    let problems = |units| with("v2", units).problems_reading(&with("shop.v1", "int32")).unwrap().concat();
+    assert_eq!(problems("int64"), "");
+    assert!(problems("string").starts_with("FIELD_SCALAR_KIND_CHANGED at v2.Money.units"));
+}
+
 #[test]
 fn text_and_descriptor_convert_into_each_other() {
-    for original in [PROTO2, PROTO3].map(|text| parse(Protobuf, text)) {
+    for original in [PROTO2, PROTO3, OF_CONFLUENT].map(|text| parse(Protobuf, text)) {
         let (text, descriptor) = (original.text(false).unwrap(), original.serialized().unwrap());
         assert_eq!(parse(Protobuf, &text).serialized().unwrap(), descriptor, "{text}");
         assert_eq!(parse(Protobuf, &descriptor).text(true).unwrap(), original.text(true).unwrap());
@@ -61,6 +109,12 @@ fn verdicts_compare_fields_by_number() {
         optional int32 a = 1; <> required int32 b = 2;
         message A {} message B {} >> message A {}
         oneof o { int32 a = 1; int32 b = 2; } >> oneof o { int32 a = 1; }
+        oneof o { int32 a = 1; int32 b = 2; } == oneof p { int32 a = 1; int32 b = 2; }
+        oneof o { int32 a = 1; int32 b = 2; } >> oneof p { int32 a = 1; }
+        oneof o { int32 a = 1; } <> oneof p { string a = 1; }
+        oneof o { int32 a = 1; } == optional int32 b = 2;
+        oneof o { int32 a = 1; } optional int32 b = 2; >> oneof o { int32 a = 1; int32 b = 2; }
+        oneof o { int32 a = 1; } oneof p { int32 b = 2; } >> oneof o { int32 a = 1; int32 b = 2; }
         optional int32 a = 1; optional int32 b = 2; >> oneof o { int32 a = 1; int32 b = 2; }
         ",
     );
@@ -74,7 +128,11 @@ fn an_invalid_schema_is_rejected_with_its_cause() {
             ("message M { optional Missing a = 1; }", "Missing"),
             ("message M { optional int32 a = 7; optional int32 b = 7; }", "7"),
             (r#"import "Cargo.toml";"#, "Cargo.toml"),
-            (r#"edition = "2023"; message M {}"#, "edition"),
+            ("message M { optional int32 a-b = 1; }", "line 1"),
+            ("", "empty"),
+            (" \n// A comment.", "empty"),
+            ("syntax = 'proto3'; package a;", "empty"),
+            (&format!("option (a) = {}", "{a:".repeat(50_000)), "100"),
             (&"message M {".repeat(50_000), "100"),
         ],
     );
@@ -129,7 +187,7 @@ fn a_message_after_a_map_is_never_taken_for_another() {
     assert_eq!(names(&implied), [Some('a'), None, Some('b')]);
     assert_eq!(names(&parse(Protobuf, &written.text(false).unwrap())), [None, Some('a'), Some('b')]);
     assert_eq!(implied.text(true), written.text(true));
-    assert_ne!(implied.layout(), written.layout());
+    assert_ne!(implied.identity(false), written.identity(false));
 }
 
 #[test]
