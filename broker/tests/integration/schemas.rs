@@ -5,6 +5,7 @@ mod migration;
 mod proxy;
 mod records;
 mod registry;
+mod spellings;
 mod transfer;
 
 use serde_json::json;

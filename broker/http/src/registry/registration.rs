@@ -180,6 +180,22 @@ impl Call<'_> {
         Ok(closest)
     }
 
+    /// The spelling of a checked schema that has an id in the subject's context, or else the schema itself.
+    async fn known_spelling(&self, subject: &str, schema: &Schema, basis: &Basis) -> Result<Schema, Error> {
+        let store = &self.admin.schemas;
+        let known = store.read(|state| state.possible_spellings(subject::context_of(subject), schema));
+        // An imported text may have comments, which the caller has not shown that it knows.
+        let may_see = |version: &&Arc<Version>| {
+            let Schema { format, text, .. } = &version.schema;
+            *format == Format::Json
+                || !text.contains("//") && !text.contains("/*")
+                || store.is_readable(self.caller, version)
+        };
+        let candidates: Vec<_> = known.iter().filter(may_see).collect();
+        let closest = self.closest(&candidates, basis, false).await?;
+        Ok(closest.map_or_else(|| schema.clone(), |version| version.schema.clone()))
+    }
+
     async fn fingerprint(&self, version: &Version) -> Result<Option<Fingerprint>, Error> {
         if let Some(known) = version.fingerprint.get() {
             return Ok(*known);
@@ -330,7 +346,7 @@ impl Call<'_> {
         let stored = if basis.mode == Mode::Import {
             self.imported(schema.clone(), &basis).await?
         } else {
-            self.checked(subject, &schema, &basis).await?
+            self.known_spelling(subject, &self.checked(subject, &schema, &basis).await?, &basis).await?
         };
         self.caller.log_registration(subject);
         let mut registered = None;

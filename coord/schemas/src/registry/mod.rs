@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `error`, [`subject`], `settings`, `schema` | error codes; names and contexts; configs and modes; a stored schema |
 //! | `record`, `plain` | the log's format, which is Confluent's; its fast path |
-//! | `state`, `queries` | replay and lookups |
+//! | `state`, `queries`, `spellings` | replay; lookups; the search for other spellings of a schema |
 //! | `changes`, `transfer` | the rules for changes; import and export |
 //! | `replica` | a copy of the state that follows the log |
 
@@ -17,6 +17,7 @@ mod record;
 mod replica;
 mod schema;
 mod settings;
+mod spellings;
 mod state;
 pub mod subject;
 mod transfer;

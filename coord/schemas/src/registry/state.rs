@@ -1,7 +1,7 @@
 //! The state and its indexes. Replay checks no preconditions, because compaction drops earlier records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
@@ -22,6 +22,8 @@ pub struct State {
     pub(super) versions: BTreeMap<Key, Arc<Version>>,
     pub(super) ids: Index<i32>,
     pub(super) guids: Index<u128>,
+    /// By [sketch](super::spellings) and id, once it has been needed.
+    pub(super) sketches: OnceLock<Index<(u64, i32)>>,
     /// Pairs of a version and a version that references it.
     pub(super) referrers: Index<Key>,
     pub(super) configs: BTreeMap<String, Config>,
@@ -119,6 +121,9 @@ impl State {
         for (subject, number) in version.targets() {
             self.referrers.insert(((subject.into(), number), key.clone()), Arc::clone(&version));
         }
+        if let Some(sketches) = self.sketches.get_mut() {
+            sketches.insert((version.sketch_and_id(), key.clone()), Arc::clone(&version));
+        }
         self.guids.insert((version.guid.as_u128(), key), version);
     }
 
@@ -130,6 +135,9 @@ impl State {
 
     fn unindex(&mut self, key: &Key, version: &Version) {
         self.ids.remove(&(version.id, key.clone()));
+        if let Some(sketches) = self.sketches.get_mut() {
+            sketches.remove(&(version.sketch_and_id(), key.clone()));
+        }
         self.guids.remove(&(version.guid.as_u128(), key.clone()));
         for (subject, number) in version.targets() {
             self.referrers.remove(&((subject.into(), number), key.clone()));

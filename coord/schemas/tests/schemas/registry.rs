@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
+use schemas::Format;
 use schemas::registry::{Code, Mode, Placement, Record, Reference, Schema, Selector, State, Version};
 use serde_json::json;
 
@@ -69,6 +70,29 @@ proptest! {
         prop_assert_eq!(lines(&replayed(compacted)), lines(&state));
         prop_assert_eq!(lines(&replayed(State::default().import(&state.export().collect::<Vec<_>>())?)), lines(&state));
     }
+}
+
+#[test]
+fn the_search_for_spellings_follows_changes_and_stays_in_its_context() {
+    let json = |text: &str| Schema { format: Format::Json, text: text.to_owned(), ..Schema::default() };
+    let register = |state: &mut State, subject, text| {
+        let (_, records) = state.register(subject, &json(text), Placement::default()).unwrap();
+        records.into_iter().for_each(|record| state.replay(record));
+    };
+    let found = |state: &State, text| -> Vec<i32> {
+        state.possible_spellings("", &json(text)).iter().map(|version| version.id).collect()
+    };
+    let mut state = State::default();
+    register(&mut state, "a", r#"{"minimum":1}"#);
+    assert_eq!(found(&state, r#"{"minimum":1.0}"#), [1]);
+    register(&mut state, "b", r#"{"maximum":1}"#);
+    register(&mut state, "c", r#"{"minimum":2}"#);
+    register(&mut state, "d", r#"{"minimum":2}"#);
+    register(&mut state, ":.other:a", r#"{"minimum":3}"#);
+    assert_eq!(found(&state, r#"{"minimum":1.0}"#), [3, 1]);
+    assert!(found(&state, r#"{"minimum":1}"#).is_empty(), "this text has an id");
+    state.replay(Record::Remove("a".to_owned(), 1));
+    assert_eq!(found(&state, r#"{"minimum":1.0}"#), [3]);
 }
 
 #[test]

@@ -1,0 +1,69 @@
+//! One schema has one id, however it is spelled.
+
+use super::*;
+use crate::harness::brokerctl::brokerctl;
+
+/// The type, a file, and the text that Confluent's Java library makes of it.
+const SPELLINGS: [(&str, &str, &str); 3] = [
+    (
+        "AVRO",
+        r#"{"type": "record", "name": "a.Rate", "fields": [{"name": "rate", "type": "double", "default": 0.00010}]}"#,
+        r#"{"type":"record","name":"Rate","namespace":"a","fields":[{"name":"rate","type":"double","default":1.0E-4}]}"#,
+    ),
+    ("JSON", r#"{"type": "number", "minimum": 0.0000001}"#, r#"{"minimum":1E-7,"type":"number"}"#),
+    (
+        "PROTOBUF",
+        "syntax = 'proto3'; enum E { A = 0; } message M { oneof o { E e = 1; } message N {} map<string, N> ns = 2; }",
+        "syntax = \"proto3\";\n\nmessage M {\n  map<string, .M.N> ns = 2;\n\n  oneof o {\n    .E e = 1;\n  }\n\n  message N {}\n}\n\
+         enum E {\n  A = 0;\n}\n",
+    ),
+];
+
+/// Subject `first` has the schema with this id already.
+fn assert_found(broker: &RunningBroker, kind: &str, text: &str, first: &str, id: i32) {
+    let registration_again = registration(first, kind, text);
+    let lookup = registration_again.replacen("/versions", "", 1);
+    for request in [lookup, registration_again, registration(&format!("{first}-copy"), kind, text)] {
+        registry(broker).expect(&format!(r#"{request} => {{"id":{id},"version":1}}"#));
+    }
+}
+
+#[test]
+fn a_file_and_the_text_of_a_serializer_find_each_other() {
+    for is_file_first in [true, false] {
+        let broker = RunningBroker::start(&FLAGS);
+        for ((kind, file, printed), id) in SPELLINGS.into_iter().zip(1..) {
+            let (first, second) = if is_file_first { (file, printed) } else { (printed, file) };
+            registry(&broker).ok(&registration(kind, kind, first));
+            assert_found(&broker, kind, second, kind, id);
+        }
+    }
+}
+
+#[test]
+fn a_file_finds_the_text_of_an_import_which_stays_as_it_is() {
+    let broker = RunningBroker::start(&FLAGS);
+    let lines = SPELLINGS.into_iter().zip(41..).map(|((kind, _, printed), id)| {
+        let value = json!({ "subject": kind, "version": 1, "id": id, "schemaType": kind, "schema": printed });
+        json!({ "key": { "keytype": "SCHEMA" }, "value": value }).to_string()
+    });
+    brokerctl(&broker, &format!("schema import {}", file(&broker, "export", lines.collect::<String>())), "");
+    let broker = RunningBroker::start_in(broker.kill(), &FLAGS);
+    for ((kind, file, printed), id) in SPELLINGS.into_iter().zip(41..) {
+        assert_found(&broker, kind, file, kind, id);
+        assert_eq!(registry(&broker).ok(&format!("GET /subjects/{kind}-copy/versions/1"))["schema"], printed);
+    }
+    let (kind, file, _) = SPELLINGS[0];
+    assert_eq!(registry(&broker).ok(&registration("other", kind, &file.replace("10", "11")))["id"], 44);
+}
+
+#[test]
+fn a_descriptor_with_other_message_indexes_is_found_but_registered_separately() {
+    let (broker, (kind, file, printed)) = (RunningBroker::start(&FLAGS), SPELLINGS[2]);
+    let registry = registry(&broker);
+    let serialized = registration(":.other:a", kind, file).replacen(" {", "?format=serialized {", 1);
+    let request = registration("a", kind, registry.ok(&serialized)["schema"].as_str().unwrap());
+    assert_eq!(registry.ok(&registration("a", kind, printed))["id"], 1);
+    assert_eq!(registry.ok(&request.replacen("/versions", "", 1))["id"], 1);
+    assert_eq!(registry.ok(&request)["id"], 2);
+}
