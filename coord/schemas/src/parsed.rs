@@ -94,6 +94,12 @@ impl Parsed {
     /// Why this schema cannot read data of `writer`; empty if it can.
     pub fn problems_reading(&self, writer: &Parsed) -> Result<Vec<String>, Invalid> {
         match (&self.0, &writer.0) {
+            // Avro's rules alone reject a field whose alias is the name of another.
+            (Kind::Avro(_), Kind::Avro(_))
+                if self.resolved(true).is_ok_and(|it| Ok(it) == writer.resolved(true)) =>
+            {
+                Ok(Vec::new())
+            }
             (Kind::Avro(reader), Kind::Avro(writer)) => avro::problems(reader, writer),
             (Kind::Protobuf(reader), Kind::Protobuf(writer)) => Ok(protobuf::problems(reader, writer)),
             (Kind::Json(reader), Kind::Json(writer)) => json_schema::problems(reader, writer),

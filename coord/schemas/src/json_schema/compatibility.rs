@@ -51,6 +51,10 @@ struct Checker<'a> {
 }
 
 pub fn problems(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<String>, Invalid> {
+    // The check of a large schema could exceed its limits.
+    if reader.documents == writer.documents {
+        return Ok(Vec::new());
+    }
     let (steps, known, patterns) = Default::default();
     match (Checker { reader, writer, steps, depth: 0, known, patterns })
         .reads(&reader.documents[0], &writer.documents[0])
@@ -118,26 +122,29 @@ impl<'a> Checker<'a> {
 
     /// The writer's values satisfy each of its parts, so it is enough to read one of them.
     fn reads_whole_or_part(&mut self, reader: &'a Value, writer: &'a Value, kind: &'static str) -> Verdict {
-        if list(reader, "oneOf").len() > 1 && list(writer, "anyOf").len() > 1 && writer.get("oneOf").is_none()
-        {
-            return incompatible(
+        let may_overlap = list(reader, "oneOf").len() > 1
+            && list(writer, "anyOf").len() > 1
+            && writer.get("oneOf").is_none();
+        let mut verdict = if may_overlap {
+            incompatible(
                 "COMBINED_TYPE_CHANGED",
                 "the writer's values may match several branches of the reader's oneOf",
-            );
-        }
-        let mut verdict =
-            self.keywords(reader, writer, kind).and_then(|()| self.combinators(reader, writer, kind));
+            )
+        } else {
+            self.keywords(reader, writer, kind).and_then(|()| self.combinators(reader, writer, kind))
+        };
         if holds(&verdict)? {
             return Ok(());
         }
         let single = list(writer, "allOf").iter().chain(self.writer.target(writer)).map(std::slice::from_ref);
-        let unions = ["oneOf", "anyOf"].map(|keyword| list(writer, keyword));
+        let unions =
+            ["oneOf", "anyOf"].map(|keyword| list(writer, keyword)).into_iter().filter(|_| !may_overlap);
         for branches in single.chain(unions).filter(|branches| !branches.is_empty()) {
             let of_part = branches.iter().try_for_each(|branch| self.reads_type(reader, branch, kind));
             if holds(&of_part)? {
                 return Ok(());
             }
-            if writer.get("type").is_none() {
+            if writer.get("type").is_none() && !may_overlap {
                 verdict = of_part;
             }
         }
@@ -259,17 +266,23 @@ impl<'a> Checker<'a> {
         }
         const DEPENDENCIES: [&str; 3] = ["dependencies", "dependentRequired", "dependentSchemas"];
         for (name, ours) in DEPENDENCIES.iter().flat_map(|keyword| members(reader, keyword)) {
-            let mut theirs = DEPENDENCIES.iter().filter_map(|keyword| writer[keyword].get(name));
-            let verdict = match (ours, theirs.find(|theirs| theirs.is_array() == ours.is_array())) {
-                (Value::Array(ours), Some(Value::Array(theirs)))
-                    if ours.iter().all(|name| theirs.contains(name)) =>
-                {
+            // The writer may use several of the keywords for one property.
+            let theirs = DEPENDENCIES.iter().filter_map(|keyword| writer[keyword].get(name));
+            let verdict = if let Value::Array(ours) = ours {
+                let required: Vec<&Value> = theirs.filter_map(Value::as_array).flatten().collect();
+                if ours.iter().all(|name| required.contains(&name)) {
                     Ok(())
-                }
-                (Value::Array(_), _) => {
+                } else {
                     incompatible("DEPENDENCY_ARRAY_EXTENDED", "the reader requires more properties")
                 }
-                (_, theirs) => self.reads_type(ours, theirs.unwrap_or(&ANYTHING), "object"),
+            } else {
+                let mut verdict = self.reads_type(ours, &ANYTHING, "object");
+                for theirs in theirs.filter(|theirs| !theirs.is_array()) {
+                    if !holds(&verdict)? {
+                        verdict = self.reads_type(ours, theirs, "object");
+                    }
+                }
+                verdict
             };
             at(&format!("dependencies/{name}"), verdict)?;
         }

@@ -30,6 +30,7 @@ fn a_reader_may_only_be_looser() {
         "allOf":[{"minimum":1}] >> "allOf":[{"maximum":9},{"minimum":1}]
         "anyOf":[{"type":"integer"},{"type":"number"}] >> "oneOf":[{"type":"integer"},{"type":"number"}]
         "additionalProperties":false,"properties":{"a":{}} <> "additionalProperties":false,"properties":{"a":{}},"patternProperties":{"a":{"type":"null"}}
+        "anyOf":[{"minimum":1},{"maximum":0}],"allOf":[{"oneOf":[{"type":"null"},{"type":"number"}]}] == "title":"a","anyOf":[{"minimum":1},{"maximum":0}],"allOf":[{"oneOf":[{"type":"null"},{"type":"number"}]}]
         "not":{"type":"integer"} >> "not":{"type":"number"}
         "properties":{"next":{"$ref":"#"},"a":{"type":"number"}} >> "properties":{"next":{"$ref":"#"},"a":{"type":"integer"}}
         "$ref":"#/definitions/a","definitions":{"a":{"type":"number"}} >> "$ref":"#/definitions/a","definitions":{"a":{"type":"integer"}}

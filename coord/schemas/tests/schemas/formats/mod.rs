@@ -5,6 +5,7 @@ mod editions;
 mod json_schema;
 mod properties;
 mod protobuf;
+mod self_compatibility;
 mod spellings;
 
 use schemas::{Format, Invalid, Parsed, Source};
