@@ -6,6 +6,7 @@ mod proxy;
 mod records;
 mod registry;
 mod spellings;
+mod strict_clients;
 mod transfer;
 
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! Confluent's Schema Registry API, documented in `docs/schema-registry-api.md`.
 //!
 //! - `call`: a request's caller, context and parameters; `routes`: its handler;
-//! - `reads`, `registration`, `changes`: the handlers;
+//! - `reads`, `registration`, `changes`: the handlers; `strict_clients`: their responses for old Java clients;
 //! - `validation`: checks produced batches; `service`: takes requests from the port and from the shards.
 
 mod call;
@@ -10,6 +10,7 @@ mod reads;
 mod registration;
 mod routes;
 mod service;
+mod strict_clients;
 mod validation;
 
 pub(crate) use call::Call;

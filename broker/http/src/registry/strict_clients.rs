@@ -1,0 +1,70 @@
+//! Limits responses to the fields of Confluent's registry 7 for its Java clients. Up to 6.1.1, they fail on a field that they do not know.
+
+use hyper::header;
+use schemas::json::Scanner;
+
+use crate::http::{Request, Response};
+
+/// Confluent's clients send it from version 8 on.
+const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
+
+const OF_SCHEMA: &[&str] = &["schema", "schemaType", "references", "metadata", "ruleSet", "maxId"];
+const OF_VERSION: &[&str] =
+    &["subject", "version", "id", "schema", "schemaType", "references", "metadata", "ruleSet"];
+
+/// Removes the fields that the sender of `request` may not know.
+pub(super) fn adapt(request: &Request, response: Response) -> Response {
+    let is_jdk = |agent: &str| agent.split(' ').any(|product| product.starts_with("Java/"));
+    if response.status != 200
+        || !request.header(header::USER_AGENT).is_some_and(is_jdk)
+        || request.header(ACCEPTS_UNKNOWN).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    {
+        return response;
+    }
+    let path = Request::segments(&request.path);
+    let path = if let ["contexts", _, rest @ ..] = &path[..] { rest } else { &path[..] };
+    let fields = match (request.method.as_str(), path) {
+        ("GET", ["schemas", "ids", _]) => OF_SCHEMA,
+        ("GET", ["schemas"] | ["subjects", _, "metadata"] | ["subjects", _, "versions", _])
+        | ("POST", ["subjects", _]) => OF_VERSION,
+        // Serializers learn from this response which rules the registry has added to their schema.
+        ("POST", ["subjects", _, "versions"]) if has_any(&response.body, &["metadata", "ruleSet"]) => {
+            &OF_VERSION[1..]
+        }
+        ("POST", ["subjects", _, "versions"]) => &["id"],
+        _ => return response,
+    };
+    Response { body: with_only(&response.body, fields).into(), ..response }
+}
+
+fn has_any(object: &[u8], fields: &[&str]) -> bool {
+    !with_only(object, fields).starts_with(b"{}")
+}
+
+/// Filters the members of an object, or of each object in an array. The JSON has no whitespace, and is not parsed because it can be large.
+fn with_only(json: &[u8], fields: &[&str]) -> Vec<u8> {
+    let is_kept = |member: &[u8]| {
+        let name = member.split(|byte| *byte == b'"').nth(1).unwrap_or_default();
+        fields.iter().any(|field| field.as_bytes() == name) && member != br#""schemaType":"AVRO""#
+    };
+    let members_depth = if json.starts_with(b"[") { 2 } else { 1 };
+    let (mut kept, mut scanner, mut depth, mut start) =
+        (Vec::with_capacity(json.len()), Scanner::default(), 0, 0);
+    for (at, &byte) in json.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
+        depth += i32::from(matches!(byte, b'{' | b'['));
+        if depth == members_depth {
+            let passed = &json[start..at];
+            if byte == b'{' {
+                kept.extend(passed);
+            } else if is_kept(passed) {
+                kept.extend((kept.last() != Some(&b'{')).then_some(b','));
+                kept.extend(passed);
+            }
+            kept.extend((byte != b',').then_some(byte));
+            start = at + 1;
+        }
+        depth -= i32::from(matches!(byte, b'}' | b']'));
+    }
+    kept.extend(&json[start..]);
+    kept
+}
