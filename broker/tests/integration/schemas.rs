@@ -1,6 +1,8 @@
 //! The schema registry, and records over HTTP.
 
 mod cluster;
+mod connect;
+mod converters;
 mod migration;
 mod proxy;
 mod records;
