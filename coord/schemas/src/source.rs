@@ -75,6 +75,30 @@ pub(crate) enum Form {
     Identity,
 }
 
+/// Bounds the memory of qualified names and JSON pointers. Each repeats its prefix, so their total can be quadratic in the text.
+#[derive(Debug, Default)]
+pub(crate) struct NameBudget(usize);
+
+impl NameBudget {
+    const FREE_BYTES: usize = 256 << 10;
+    const BYTES_PER_BYTE: usize = 32;
+
+    pub fn of(source: &Source) -> NameBudget {
+        let bytes = source.text.len() + source.references.iter().map(|(_, text)| text.len()).sum::<usize>();
+        NameBudget(Self::FREE_BYTES + Self::BYTES_PER_BYTE * bytes)
+    }
+
+    pub fn take(&mut self, bytes: usize) -> Result<(), Invalid> {
+        self.0 = self.0.checked_sub(bytes).ok_or_else(|| {
+            invalid!(
+                "the qualified names exceed the limit of {} times the size of the schema",
+                Self::BYTES_PER_BYTE
+            )
+        })?;
+        Ok(())
+    }
+}
+
 /// Bounds the work of a compatibility check.
 #[derive(Debug, Default)]
 pub(crate) struct Steps(usize);

@@ -7,9 +7,9 @@ use schemas::json::Json;
 use schemas::registry::Record;
 use schemas::{Format, Parsed, RECORD_BYTES_MAX, Source};
 
-const AVRO: MemoryBound = MemoryBound { constant_bytes: 16 << 10, factor: 128 };
-const PROTOBUF: MemoryBound = MemoryBound { constant_bytes: 512 << 10, factor: 1024 };
-const JSON_SCHEMA: MemoryBound = MemoryBound { constant_bytes: 64 << 10, factor: 512 };
+const AVRO: MemoryBound = MemoryBound { constant_bytes: 1 << 20, factor: 256 };
+const PROTOBUF: MemoryBound = MemoryBound { constant_bytes: 2 << 20, factor: 1024 };
+const JSON_SCHEMA: MemoryBound = MemoryBound { constant_bytes: 2 << 20, factor: 512 };
 /// A few bytes of Avro can stand for an array of nulls of any length, so only the limit on a record bounds the result.
 const RECORD: MemoryBound = MemoryBound { constant_bytes: 4 * RECORD_BYTES_MAX, factor: 1024 };
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::model::{Annotations, Avro, Field, Kind, Type, TypeId, split_name};
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
-use crate::source::Source;
+use crate::source::{NameBudget, Source};
 
 const TYPE_KEYS: [&str; 10] =
     ["aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "type", "values"];
@@ -14,11 +14,12 @@ const FIELD_KEYS: [&str; 6] = ["aliases", "default", "doc", "name", "order", "ty
 struct Parser {
     schema: Avro,
     names: BTreeMap<String, TypeId>,
+    budget: NameBudget,
 }
 
 pub fn parse(source: &Source) -> Result<Avro, Invalid> {
     let schema = Avro { types: Vec::new(), root: 0, first_own: 0, defect: None };
-    let mut parser = Parser { schema, names: BTreeMap::new() };
+    let mut parser = Parser { schema, names: BTreeMap::new(), budget: NameBudget::of(source) };
     for (name, text) in &source.references {
         parser.document(text).map_err(|error| error.within(&format!("reference {name}")))?;
     }
@@ -78,6 +79,7 @@ impl Parser {
         // Confluent accepts any namespace, and Debezium derives it from names such as `my-server`.
         self.check_name(split_name(&name).1);
         let mut annotations = annotations(json, &TYPE_KEYS)?;
+        self.budget.take(name.len() + annotations.aliases.len() * namespace.len())?;
         annotations.aliases.iter_mut().for_each(|alias| *alias = qualified(alias, namespace));
         annotations.custom.retain(|(key, _)| kind != "enum" || key != "default");
         let id = self.schema.types.len();

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use url::Url;
 
 use crate::error::{Invalid, invalid};
+use crate::source::NameBudget;
 
 /// Keywords whose values are data.
 pub const LITERALS: [&str; 4] = ["const", "default", "enum", "examples"];
@@ -43,35 +44,38 @@ pub struct Links {
     identified: BTreeMap<String, Location>,
     /// The objects with a `$ref`, their base URL, and its text.
     referring: Vec<(Location, Url, String)>,
+    budget: NameBudget,
 }
 
 impl Links {
     /// `documents` have the names of their references.
-    pub fn of(documents: &[(String, Value)]) -> Links {
-        let mut links = Links::default();
+    pub fn of(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, Invalid> {
+        let mut links = Links { budget, ..Links::default() };
         let root = Url::parse("reference:///").expect("a valid URL");
         for (index, (name, document)) in documents.iter().enumerate() {
             let base = root.join(name).unwrap_or_else(|_| root.clone());
             links.identified.entry(base.to_string()).or_insert((index, String::new()));
-            links.visit(document, (index, String::new()), &base);
+            links.visit(document, (index, String::new()), &base)?;
         }
-        links
+        Ok(links)
     }
 
-    fn visit(&mut self, value: &Value, at: Location, base: &Url) {
+    fn visit(&mut self, value: &Value, at: Location, base: &Url) -> Result<(), Invalid> {
         let child = |at: &Location, key: &str| {
             (at.0, format!("{}/{}", at.1, key.replace('~', "~0").replace('/', "~1")))
         };
         for (index, element) in value.as_array().into_iter().flatten().enumerate() {
-            self.visit(element, child(&at, &index.to_string()), base);
+            self.visit(element, child(&at, &index.to_string()), base)?;
         }
-        let Some(members) = value.as_object() else { return };
+        let Some(members) = value.as_object() else { return Ok(()) };
         let text = |key: &str| members.get(key).and_then(Value::as_str);
         let id = text("$id").or(text("id")).and_then(|id| base.join(id.trim_end_matches('#')).ok());
         let base = id.as_ref().unwrap_or(base);
         let anchor = text("$anchor")
             .or(text("$dynamicAnchor"))
             .and_then(|anchor| base.join(&format!("#{anchor}")).ok());
+        let urls = id.iter().chain(&anchor).count() + usize::from(text("$ref").is_some());
+        self.budget.take(at.1.len() + urls * base.as_str().len())?;
         for url in id.iter().chain(&anchor) {
             self.identified.entry(url.to_string()).or_insert_with(|| at.clone());
         }
@@ -79,21 +83,25 @@ impl Links {
         for (key, member) in members.iter().filter(|(key, _)| !LITERALS.contains(&key.as_str())) {
             let at = child(&at, key);
             match member.as_object().filter(|_| SCHEMA_MAPS.contains(&key.as_str())) {
-                Some(schemas) => {
-                    schemas.iter().for_each(|(name, schema)| self.visit(schema, child(&at, name), base))
-                }
-                None => self.visit(member, at, base),
+                Some(schemas) => schemas
+                    .iter()
+                    .try_for_each(|(name, schema)| self.visit(schema, child(&at, name), base))?,
+                None => self.visit(member, at, base)?,
             }
         }
         self.objects.push(at);
+        Ok(())
     }
 
     /// Each object with a `$ref`, and its target. References to metaschemas are omitted.
-    pub fn targets(&self, documents: &[(String, Value)]) -> Result<Vec<(Location, Location)>, Invalid> {
+    pub fn targets(&mut self, documents: &[(String, Value)]) -> Result<Vec<(Location, Location)>, Invalid> {
         let mut targets = Vec::new();
         for (from, base, text) in &self.referring {
             match self.target(documents, from.0, base, text) {
-                Some(target) => targets.push((from.clone(), target)),
+                Some(target) => {
+                    self.budget.take(target.1.len())?;
+                    targets.push((from.clone(), target));
+                }
                 // In an extension keyword it may be data. If it is not, the validator reports it.
                 None if from.1.contains("/x-") => {}
                 None if boon::Draft::from_url(text.split('#').next().unwrap_or_default()).is_some() => {}

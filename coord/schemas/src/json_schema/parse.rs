@@ -12,7 +12,7 @@ use super::relax::relax;
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
 use crate::numbers;
-use crate::source::Source;
+use crate::source::{NameBudget, Source};
 
 pub struct JsonSchema {
     pub text: Json,
@@ -37,7 +37,7 @@ impl JsonSchema {
                 serde_json::from_str(text).map_err(|error| invalid!("reference {name}: {error}"))?,
             ));
         }
-        let links = Links::of(&named);
+        let mut links = Links::of(&named, NameBudget::of(source))?;
         let refs = links.targets(&named)?;
         let mut documents: Vec<Value> = named.into_iter().map(|(_, document)| document).collect();
         for (from, target) in &refs {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
-use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, Syntax};
 
 use super::built_in::{self, META, META_NUMBER};
 use super::dialect::{self, Notes};
 use super::editions::{self, Edition};
 use crate::error::{Invalid, invalid};
-use crate::source::{NESTING_MAX, Source};
+use crate::source::{NESTING_MAX, NameBudget, Source};
 
 /// The file name that Confluent's clients expect in a descriptor.
 const ROOT: &str = "default";
@@ -39,7 +39,15 @@ pub struct Protobuf {
 impl Protobuf {
     pub fn parse(source: &Source) -> Result<Protobuf, Invalid> {
         let (pool, written_types, written_messages, proto3_files, editions) = Default::default();
-        let mut linker = Linker { source, pool, written_types, written_messages, proto3_files, editions };
+        let mut linker = Linker {
+            source,
+            budget: NameBudget::of(source),
+            pool,
+            written_types,
+            written_messages,
+            proto3_files,
+            editions,
+        };
         let visibilities = linker.add(ROOT, &source.text, 0)?.visibilities;
         let Linker { mut pool, written_types, written_messages, proto3_files, editions, .. } = linker;
         let declared = pool.get_file_by_name(ROOT).expect("it was added");
@@ -128,6 +136,7 @@ impl Protobuf {
 
 struct Linker<'a> {
     source: &'a Source,
+    budget: NameBudget,
     pool: DescriptorPool,
     written_messages: BTreeSet<String>,
     proto3_files: BTreeSet<String>,
@@ -201,6 +210,11 @@ impl Linker<'_> {
                 file.syntax()
             ));
         }
+        // The pool also keeps each prefix of the package.
+        let methods =
+            file.service.iter().map(|it| (1 + it.method.len()) * (file.package().len() + it.name().len()));
+        let names = file.package().split('.').count() + file.extension.len() + enum_names(&file.enum_type);
+        self.budget.take(names * file.package().len() + methods.sum::<usize>())?;
         self.note_types(file.package(), &file.message_type, 0)?;
         file.dependency.iter().try_for_each(|name| self.import(name, depth + 1))
     }
@@ -231,6 +245,8 @@ impl Linker<'_> {
             }
             let name = format!("{scope}.{}", message.name());
             let name = name.trim_start_matches('.');
+            let members = message.field.len() + message.oneof_decl.len() + message.extension.len();
+            self.budget.take((1 + members + enum_names(&message.enum_type)) * name.len())?;
             // An option in the text is not interpreted yet.
             if !message.options.as_ref().is_some_and(|options| options.map_entry()) {
                 self.written_messages.insert(name.to_owned());
@@ -244,6 +260,11 @@ impl Linker<'_> {
         }
         Ok(())
     }
+}
+
+/// The names that enums add to their scope.
+fn enum_names(enums: &[EnumDescriptorProto]) -> usize {
+    enums.iter().map(|it| 1 + it.value.len()).sum()
 }
 
 /// The pool rejects proto3 fields such as `id` and `_id`, which protoc accepts. As proto2, they have a compatible encoding.

@@ -44,3 +44,20 @@ fn assert_verdicts(parse: impl Fn(&str) -> Parsed, table: &str) {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+#[test]
+fn a_long_prefix_cannot_be_multiplied_by_many_names() {
+    let (long, many) = ("a".repeat(20_000), |item: &str| vec![item; 3000].join(","));
+    let messages: String = (0..1500).map(|index| format!("message M{index}{{}}")).collect();
+    let (aliases, objects, refs) = (many(r#""b""#), many("{}"), many(r##"{"$ref":"#b"}"##));
+    for (format, text) in [
+        (Format::Protobuf, format!("package {}a;message M{{}}", "a.".repeat(20_000))),
+        (Format::Protobuf, format!("package {long};{messages}")),
+        (Format::Protobuf, format!("message {long}{{{messages}}}")),
+        (Format::Avro, format!(r#"{{"type":"fixed","size":1,"name":"{long}.f","aliases":[{aliases}]}}"#)),
+        (Format::Json, format!(r#"{{"properties":{{"{long}":{{"allOf":[{objects}]}}}}}}"#)),
+        (Format::Json, format!(r#"{{"properties":{{"{long}":{{"$anchor":"b"}}}},"allOf":[{refs}]}}"#)),
+    ] {
+        assert_invalid(format, &[(&text, "qualified names exceed")]);
+    }
+}
