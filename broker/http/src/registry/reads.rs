@@ -9,6 +9,7 @@ use schemas::registry::{Code, Deleted, Selector, Version, subject};
 use serde_json::{Value, json};
 
 use super::call::{Call, Outcome};
+use super::strict_clients;
 use crate::http::{Reply, Response};
 use crate::schema_store::{Freshness, Operation};
 
@@ -19,10 +20,17 @@ const STREAM_BYTES_MIN: usize = 256 << 10;
 const PIECE_BYTES: usize = 1 << 10;
 
 /// The JSON of a version in small pieces, so that a slow reader holds no copy of the schema.
-fn pieces(version: Arc<Version>) -> impl Iterator<Item = String> {
+fn pieces(version: Arc<Version>, is_strict: bool) -> impl Iterator<Item = String> {
     let mut json = version.to_json();
     json.as_object_mut().and_then(|members| members.remove("schema"));
-    let (others, mut start) = (json.to_string(), 0);
+    let (mut others, mut start) = (json.to_string(), 0);
+    if is_strict {
+        others = String::from_utf8_lossy(&strict_clients::with_only(
+            others.as_bytes(),
+            strict_clients::OF_VERSION,
+        ))
+        .into();
+    }
     let text = std::iter::from_fn(move || {
         let rest = Some(&version.schema.text[start..]).filter(|rest| !rest.is_empty())?;
         let piece = &rest[..rest.floor_char_boundary(PIECE_BYTES)];
@@ -108,7 +116,7 @@ impl Call<'_> {
         self.page(versions.iter().map(|version| json!(*version.subject)).collect())
     }
 
-    pub(super) fn list_schemas(&self) -> Result<Reply, Response> {
+    pub(super) fn list_schemas(&self, is_strict: bool) -> Result<Reply, Response> {
         let (versions, (offset, limit), latest_only) =
             (self.selected(""), self.window()?, self.query.flag("latestOnly"));
         let shown = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
@@ -118,8 +126,8 @@ impl Call<'_> {
                 Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
             );
         }
-        let element = |(index, version)| {
-            [if index == 0 { "[" } else { "," }.to_owned()].into_iter().chain(pieces(version))
+        let element = move |(index, version)| {
+            [if index == 0 { "[" } else { "," }.to_owned()].into_iter().chain(pieces(version, is_strict))
         };
         let text = shown.into_iter().enumerate().flat_map(element).chain(["]\n".to_owned()]);
         Ok(Reply::streamed("application/json", text))

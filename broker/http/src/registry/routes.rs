@@ -77,7 +77,7 @@ pub async fn route(
         }
         ("GET", ["schemas"]) => {
             admin.schemas.sync(Freshness::Current).await?;
-            return call.list_schemas();
+            return call.list_schemas(super::strict_clients::is_strict(request));
         }
         (
             method,

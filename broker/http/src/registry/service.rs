@@ -27,7 +27,7 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
         Ok(caller) => answer_as(admin, &caller, &mut request).await,
         Err(refusal) => refusal.into_coded().into(),
     };
-    let response = super::strict_clients::adapt(&request, response);
+    reply.response = super::strict_clients::adapt(&request, reply.response);
     let wants_plain = request
         .header(header::ACCEPT)
         .is_some_and(|types| types.contains("application/json") && !types.contains(MEDIA_TYPE));

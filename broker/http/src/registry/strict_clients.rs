@@ -9,16 +9,19 @@ use crate::http::{Request, Response};
 const ACCEPTS_UNKNOWN: &str = "confluent-accept-unknown-properties";
 
 const OF_SCHEMA: &[&str] = &["schema", "schemaType", "references", "metadata", "ruleSet", "maxId"];
-const OF_VERSION: &[&str] =
+pub(super) const OF_VERSION: &[&str] =
     &["subject", "version", "id", "schema", "schemaType", "references", "metadata", "ruleSet"];
 
-/// Removes the fields that the sender of `request` may not know.
-pub(super) fn adapt(request: &Request, response: Response) -> Response {
+/// Whether the sender of `request` may fail on unknown fields.
+pub(super) fn is_strict(request: &Request) -> bool {
     let is_jdk = |agent: &str| agent.split(' ').any(|product| product.starts_with("Java/"));
-    if response.status != 200
-        || !request.header(header::USER_AGENT).is_some_and(is_jdk)
-        || request.header(ACCEPTS_UNKNOWN).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-    {
+    request.header(header::USER_AGENT).is_some_and(is_jdk)
+        && !request.header(ACCEPTS_UNKNOWN).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Removes the fields that the sender of `request` may not know. A streamed list has no body here, and applies [`OF_VERSION`] itself.
+pub(super) fn adapt(request: &Request, response: Response) -> Response {
+    if response.status != 200 || !is_strict(request) {
         return response;
     }
     let path = Request::segments(&request.path);
@@ -42,7 +45,7 @@ fn has_any(object: &[u8], fields: &[&str]) -> bool {
 }
 
 /// Filters the members of an object, or of each object in an array. The JSON has no whitespace, and is not parsed because it can be large.
-fn with_only(json: &[u8], fields: &[&str]) -> Vec<u8> {
+pub(super) fn with_only(json: &[u8], fields: &[&str]) -> Vec<u8> {
     let is_kept = |member: &[u8]| {
         let name = member.split(|byte| *byte == b'"').nth(1).unwrap_or_default();
         fields.iter().any(|field| field.as_bytes() == name) && member != br#""schemaType":"AVRO""#

@@ -198,7 +198,6 @@ fn every_route_stays_within_memory_while_probes_succeed() {
     });
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let peak = broker.peak_resident_bytes();
-    eprintln!("PEAK {}", peak >> 20);
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
 }
 
@@ -210,6 +209,8 @@ fn a_streamed_list_has_the_same_schemas_as_single_lookups() {
     assert_eq!(all.as_array().unwrap().len(), 11);
     assert!(all[9] == registry.ok("GET /subjects/large-9/versions/1"));
     assert!(all == console.ok("GET /v1/registry/schemas"));
+    let strict = registry.with("User-Agent: Java/17");
+    assert!(strict.ok("GET /schemas")[9] == strict.ok("GET /subjects/large-9/versions/1"));
     let page = console.ok("GET /metrics/clients");
     assert_eq!(
         page.as_str().unwrap().lines().filter(|line| line.starts_with("kafka_client_m")).count(),
