@@ -154,19 +154,19 @@ impl Call<'_> {
         if let Some(version) = with_text(&inspection.text) {
             return Ok(Some(version));
         }
-        self.closest(&candidates, basis, is_lookup).await
+        // Java's serializers move maps before nested messages, which changes their positions only as protoc counts them.
+        let parts_min = if is_lookup { 1 } else { 2 + usize::from(basis.source.is_descriptor()) };
+        self.closest(&candidates, basis, parts_min).await
     }
 
-    /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity) with the request.
+    /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity) with the request, and at least `parts_min`.
     async fn closest(
         &self,
         versions: &[&Arc<Version>],
         basis: &Basis,
-        is_lookup: bool,
+        mut parts_min: usize,
     ) -> Result<Option<Arc<Version>>, Error> {
         let (wanted, mut closest) = (self.inspect(basis).await?.fingerprint, None);
-        // A registration does not settle for other positions of messages. Only the senders of descriptors count them as protoc does.
-        let mut parts_min = if is_lookup { 1 } else { 2 + usize::from(basis.source.is_descriptor()) };
         for version in versions {
             let Some(known) = self.fingerprint(version).await? else { continue };
             let parts = known.iter().zip(&wanted).take_while(|(known, wanted)| known == wanted).count();
@@ -192,7 +192,8 @@ impl Call<'_> {
                 || store.is_readable(self.caller, version)
         };
         let candidates: Vec<_> = known.iter().filter(may_see).collect();
-        let closest = self.closest(&candidates, basis, false).await?;
+        // The clients of another subject may count positions in either way.
+        let closest = self.closest(&candidates, basis, Fingerprint::default().len()).await?;
         Ok(closest.map_or_else(|| schema.clone(), |version| version.schema.clone()))
     }
 

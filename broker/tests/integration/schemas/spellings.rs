@@ -23,9 +23,12 @@ const SPELLINGS: [(&str, &str, &str); 3] = [
 fn assert_found(broker: &RunningBroker, kind: &str, text: &str, first: &str, id: i32) {
     let registration_again = registration(first, kind, text);
     let lookup = registration_again.replacen("/versions", "", 1);
-    for request in [lookup, registration_again, registration(&format!("{first}-copy"), kind, text)] {
+    for request in [lookup, registration_again] {
         registry(broker).expect(&format!(r#"{request} => {{"id":{id},"version":1}}"#));
     }
+    // The Protobuf spellings differ in the position of `N`, as protoc counts it.
+    let copy = registry(broker).ok(&registration(&format!("{first}-copy"), kind, text));
+    assert_eq!(copy["id"] == id, kind != "PROTOBUF", "{copy}");
 }
 
 #[test]
@@ -51,10 +54,19 @@ fn a_file_finds_the_text_of_an_import_which_stays_as_it_is() {
     let broker = RunningBroker::start_in(broker.kill(), &FLAGS);
     for ((kind, file, printed), id) in SPELLINGS.into_iter().zip(41..) {
         assert_found(&broker, kind, file, kind, id);
-        assert_eq!(registry(&broker).ok(&format!("GET /subjects/{kind}-copy/versions/1"))["schema"], printed);
+        assert_eq!(registry(&broker).ok(&format!("GET /schemas/ids/{id}"))["schema"], printed);
     }
     let (kind, file, _) = SPELLINGS[0];
-    assert_eq!(registry(&broker).ok(&registration("other", kind, &file.replace("10", "11")))["id"], 44);
+    assert_eq!(registry(&broker).ok(&registration("other", kind, &file.replace("10", "11")))["id"], 45);
+}
+
+#[test]
+fn protobuf_spellings_with_the_same_positions_share_an_id_across_subjects() {
+    let (broker, (kind, file, printed)) = (RunningBroker::start(&FLAGS), SPELLINGS[2]);
+    let file = file.replace("message N {} ", "").replace("= 2;", "= 2; message N {}");
+    for (subject, text) in [("a", printed), ("b", &file)] {
+        assert_eq!(registry(&broker).ok(&registration(subject, kind, text))["id"], 1);
+    }
 }
 
 #[test]

@@ -46,14 +46,9 @@ pub fn adapt(schema: &mut Map<String, Value>) -> bool {
         }
         _ => true,
     });
-    if let Some(Value::Object(patterns)) = schema.get_mut("patternProperties") {
-        // An unsupported pattern may match any name.
-        let replace = |(pattern, schema): (String, Value)| {
-            let new = translated(&pattern);
-            is_exact &= new.is_some();
-            new.map_or((String::new(), Map::new().into()), |new| (new, schema))
-        };
-        *patterns = std::mem::take(patterns).into_iter().map(replace).collect();
+    if let Some(Value::Object(patterns)) = schema.get("patternProperties") {
+        // `relax` replaces them, because references still use the old keys.
+        is_exact &= patterns.keys().all(|pattern| translated(pattern).is_some());
     }
     let is_inexact = |step: f64| (step * 1024.0).fract() > 0.0;
     if schema.get("multipleOf").and_then(Value::as_f64).is_some_and(is_inexact) {

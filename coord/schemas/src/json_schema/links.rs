@@ -29,6 +29,11 @@ pub fn url_of((index, pointer): &Location) -> String {
     format!("{}#{}", document_url(*index), utf8_percent_encode(pointer, ESCAPED_IN_POINTERS))
 }
 
+/// A key as a segment of a JSON pointer.
+pub fn escaped(key: &str) -> String {
+    key.replace('~', "~0").replace('/', "~1")
+}
+
 pub fn object_at<'a>(
     documents: &'a mut [Value],
     (index, pointer): &Location,
@@ -61,10 +66,9 @@ impl Links {
     }
 
     fn visit(&mut self, value: &Value, at: Location, base: &Url) -> Result<(), Invalid> {
-        let child = |at: &Location, key: &str| {
-            (at.0, format!("{}/{}", at.1, key.replace('~', "~0").replace('/', "~1")))
-        };
+        let child = |at: &Location, key: &str| (at.0, format!("{}/{}", at.1, escaped(key)));
         for (index, element) in value.as_array().into_iter().flatten().enumerate() {
+            self.budget.take(if element.is_boolean() { at.1.len() } else { 0 })?;
             self.visit(element, child(&at, &index.to_string()), base)?;
         }
         let Some(members) = value.as_object() else { return Ok(()) };

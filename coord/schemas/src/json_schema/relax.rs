@@ -9,16 +9,20 @@
 //! | `not` | nothing |
 //! | `if` | either `if` and `then`, or `else` |
 //! | `contains` | the same without `maxContains` |
+//!
+//! A `patternProperties` whose patterns need translation is replaced in the same way, so that references into it stay valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use boon::Draft;
 use serde_json::{Map, Value, json};
 
-use super::links::{Location, object_at, url_of};
+use super::dialect::translated;
+use super::links::{Location, escaped, object_at, url_of};
 
 /// Makes a keyword unknown to the validator. Its subschemas remain as the targets of `$ref`.
 const DISABLED: &str = "disabled-";
+const PATTERNS: &str = "patternProperties";
 
 /// `objects` lists children before their parents. `refs` has each object with a `$ref`, and its target. The objects in `inexact` have
 /// lost a keyword.
@@ -28,32 +32,40 @@ pub fn relax(
     refs: &[(Location, Location)],
     mut inexact: Vec<Location>,
 ) {
-    if inexact.is_empty() {
+    let needs_translation = |at: &Location| {
+        let patterns = value_at(documents, at).and_then(Value::as_object);
+        patterns.is_some_and(|patterns| patterns.keys().any(|key| translated(key).as_ref() != Some(key)))
+    };
+    let mut disabled: BTreeSet<Location> =
+        objects.iter().map(|at| child(at, PATTERNS)).filter(needs_translation).collect();
+    if inexact.is_empty() && disabled.is_empty() {
         return;
     }
     // Their targets are only known during validation.
     let is_dynamic = |at: &&Location| {
         ["$dynamicRef", "$recursiveRef"].iter().any(|key| value_at(documents, &child(at, key)).is_some())
     };
-    inexact.extend(objects.iter().filter(is_dynamic).cloned());
+    if !inexact.is_empty() {
+        inexact.extend(objects.iter().filter(is_dynamic).cloned());
+    }
     let inexact = with_dependents(inexact, refs);
     let keywords =
         objects.iter().flat_map(|at| ["oneOf", "not", "if"].map(|keyword| (keyword, child(at, keyword))));
-    let disabled: BTreeSet<Location> = keywords
-        .filter(|(keyword, at)| inexact.contains(at) && is_in_effect(documents, keyword, at))
-        .map(|(_, at)| at)
-        .collect();
+    let relaxed =
+        keywords.filter(|(keyword, at)| inexact.contains(at) && is_in_effect(documents, keyword, at));
+    disabled.extend(relaxed.map(|(_, at)| at));
     for (from, target) in refs {
         object_at(documents, from)
             .map(|object| object.insert("$ref".to_owned(), url_after(&disabled, target).into()));
     }
-    for at in objects.iter().filter(|at| inexact.contains(at)) {
+    for at in objects {
         let Some(object) = object_at(documents, at) else { continue };
         if inexact.contains(&child(at, "contains")) {
             object.remove("maxContains");
         }
-        for keyword in
-            ["oneOf", "not", "if"].into_iter().filter(|keyword| disabled.contains(&child(at, keyword)))
+        for keyword in ["oneOf", "not", "if", PATTERNS]
+            .into_iter()
+            .filter(|keyword| disabled.contains(&child(at, keyword)))
         {
             replace(object, keyword, &|path| json!({ "$ref": url_after(&disabled, &child(at, path)) }));
         }
@@ -105,6 +117,16 @@ fn url_after(disabled: &BTreeSet<Location>, (index, pointer): &Location) -> Stri
 /// `reference` makes a `$ref` from a path within the object.
 fn replace(object: &mut Map<String, Value>, keyword: &str, reference: &dyn Fn(&str) -> Value) {
     let Some(value) = object.remove(keyword) else { return };
+    if let (PATTERNS, Value::Object(patterns)) = (keyword, &value) {
+        // An unsupported pattern may match any name.
+        let entry = |pattern: &String| match translated(pattern) {
+            Some(new) => (new, reference(&format!("{PATTERNS}/{}", escaped(pattern)))),
+            None => (String::new(), json!({})),
+        };
+        object.insert(PATTERNS.to_owned(), patterns.keys().map(entry).collect());
+        object.insert(format!("{DISABLED}{keyword}"), value);
+        return;
+    }
     let or_anything = |keyword| if object.contains_key(keyword) { reference(keyword) } else { json!({}) };
     let branches = match &value {
         Value::Array(branches) => {

@@ -3,7 +3,7 @@
 //! | source | form | treatment |
 //! |---|---|---|
 //! | Confluent's clients | a package such as `my-db.2024` | escaped for the parser |
-//! | | a default in proto3 | dropped, as recent clients do |
+//! | | a default in proto3 | parsed separately, as proto2. Java omits a value that equals it, so readers need it |
 //! | | columns such as `a_b` and `aB` | each has its own name in JSON |
 //! | editions | fields without labels; reserved names without quotes; `export`, `local`, `import option` | parsed as proto2 |
 
@@ -15,6 +15,7 @@ use prost_reflect::{ReflectMessage, Value};
 
 use super::editions::Edition;
 use super::print::camel_case;
+use super::proto3_default::Proto3Default;
 use crate::error::{Invalid, invalid};
 use crate::source::NESTING_MAX;
 use crate::tokens::{Token, is_in_word, tokens};
@@ -35,7 +36,7 @@ pub struct Notes {
 pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), Invalid> {
     let mut rewriter = Rewriter { original: text, ..Rewriter::default() };
     rewriter.file()?;
-    let Rewriter { text, notes, has_escapes, .. } = rewriter;
+    let Rewriter { text, notes, has_escapes, defaults, .. } = rewriter;
     let mut file = protox_parse::parse(name, &text).map_err(|error| {
         let start = error.span().map_or(text.len(), |span| span.start);
         let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
@@ -47,6 +48,7 @@ pub fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), Inv
         message.fields_mut().for_each(|(_, value)| unescape(value));
         file = message.transcode_to().map_err(Invalid::new)?;
     }
+    defaults.into_iter().try_for_each(|default| default.apply(&mut file))?;
     file.message_type.iter_mut().for_each(separate_derived_names);
     Ok((file, notes))
 }
@@ -62,6 +64,7 @@ struct Rewriter<'a> {
     blocks: Vec<(&'a str, &'a str)>,
     is_proto3: bool,
     has_escapes: bool,
+    defaults: Vec<Proto3Default<'a>>,
     notes: Notes,
 }
 
@@ -100,7 +103,11 @@ impl<'a> Rewriter<'a> {
                 (new[0], new[2]) = ("syntax".into(), "'proto2'".into());
             }
             ["package", name, ";"] => new[1] = escaped(name, name.as_bytes().iter().all(is_in_word)),
-            _ if self.is_proto3 => drop_default(&words, &mut new),
+            _ if self.is_proto3 => {
+                let messages =
+                    self.blocks.iter().filter(|(keyword, _)| *keyword != "oneof").map(|(_, name)| *name);
+                self.defaults.extend(Proto3Default::take(&words, &mut new, messages));
+            }
             _ if self.notes.edition.is_some() => self.edition_as_proto2(&words, &mut new)?,
             _ => {}
         }
@@ -187,20 +194,6 @@ fn unescape(value: &mut Value) {
         Value::Message(message) => message.fields_mut().for_each(|(_, value)| unescape(value)),
         _ => {}
     }
-}
-
-/// Removes `default = …` with a comma next to it, or with the brackets if it is the only option.
-fn drop_default(words: &[&str], new: &mut [Cow<'_, str>]) {
-    let Some(before) = words.windows(3).position(|it| matches!(it, ["[" | ",", "default", "="])) else {
-        return;
-    };
-    let Some(after) = (before + 3..words.len()).find(|at| matches!(words[*at], "," | "]")) else { return };
-    let dropped = match (words[before], words[after]) {
-        ("[", "]") => before..after + 1,
-        (_, "]") => before..after,
-        _ => before + 1..after + 1,
-    };
-    new[dropped].fill("".into());
 }
 
 /// Makes the names unique that the parser and the pool derive: JSON names, and those of the oneofs of optional fields.

@@ -127,6 +127,8 @@ impl Features {
             field.options.get_or_insert_default().packed = Some(self.repeated_field_encoding == PACKED);
         } else if field.oneof_index.is_none() && self.field_presence == LEGACY_REQUIRED {
             field.set_label(Label::Required);
+            // Without presence, a zero would count as missing.
+            field.proto3_optional = Some(true);
         } else if field.oneof_index.is_none() {
             field.proto3_optional = Some(self.field_presence == EXPLICIT);
         }
@@ -171,6 +173,12 @@ pub fn add_recent_features(file: &mut FileDescriptorProto) {
     }";
     let Some(features) = file.message_type.iter_mut().find(|it| it.name() == "FeatureSet") else { return };
     let recent = protox_parse::parse("", RECENT).expect("it is valid").message_type.remove(0);
+    // The copy predates the final number of this value.
+    let validations = features.enum_type.iter_mut().filter(|it| it.name() == "Utf8Validation");
+    validations
+        .flat_map(|it| &mut it.value)
+        .filter(|it| it.name() == "NONE")
+        .for_each(|it| it.number = Some(3));
     features.field.extend(recent.field);
     features.enum_type.extend(recent.enum_type);
     features.extension_range.extend(recent.extension_range);

@@ -7,6 +7,7 @@ mod editions;
 mod input;
 mod parse;
 mod print;
+mod proto3_default;
 mod records;
 
 pub use built_in::is_built_in;

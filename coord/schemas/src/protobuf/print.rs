@@ -235,7 +235,7 @@ impl Printer<'_> {
     ) {
         let mut settings = Vec::new();
         let is_proto3 = self.schema.is_proto3(&self.schema.declared);
-        settings.extend(field.default_value.as_ref().filter(|_| !is_proto3).map(|value| match kind {
+        settings.extend(field.default_value.as_ref().map(|value| match kind {
             Kind::String => format!("default = {}", literal(value)),
             Kind::Bytes => format!("default = \"{value}\""),
             Kind::Float if let Ok(number) = value.parse::<f32>() => {
@@ -290,7 +290,12 @@ impl Printer<'_> {
         // The first value is the default, so their order stays. Confluent's normalization does sort them.
         let declared = enumeration.enum_descriptor_proto().value.iter();
         let values = declared.filter_map(|value| enumeration.get_value_by_name(value.name()));
-        for value in self.ordered(values, EnumValueDescriptor::name) {
+        let mut values: Vec<EnumValueDescriptor> = values.collect();
+        if self.form == Form::Identity {
+            // The sort is stable, because the first alias of a number is its name in JSON.
+            values.sort_by_key(EnumValueDescriptor::number);
+        }
+        for value in values {
             self.line(&format!(
                 "{} = {}{};",
                 value.name(),

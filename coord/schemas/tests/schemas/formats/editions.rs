@@ -130,3 +130,22 @@ fn what_an_edition_lacks_is_rejected() {
         ],
     );
 }
+
+#[test]
+fn a_required_field_may_be_zero() {
+    let schema = parse(
+        Protobuf,
+        "edition = '2023'; message M { int32 r = 1 [features.field_presence = LEGACY_REQUIRED]; }",
+    );
+    assert_eq!(schema.encode(br#"{"r":0}"#, None).unwrap(), [0, 8, 0]);
+    assert_eq!(schema.decode(&[0, 8, 0]).unwrap(), r#"{"r":0}"#);
+}
+
+#[test]
+fn disabled_utf8_validation_has_the_number_that_protoc_gives_it() {
+    let schema =
+        parse(Protobuf, "edition = '2023'; message M { string s = 1 [features.utf8_validation = NONE]; }");
+    let descriptor = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();
+    // FieldOptions.features, with FeatureSet.utf8_validation = 3.
+    assert!(descriptor.windows(5).any(|bytes| bytes == [0xaa, 1, 2, 0x20, 3]));
+}

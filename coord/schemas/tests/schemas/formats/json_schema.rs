@@ -110,6 +110,9 @@ fn an_ignored_keyword_never_rejects_a_valid_record() {
         {"$schema":"https://json-schema.org/draft/2020-12/schema","contains":{"format":"ipv4"},"maxContains":1} | ["192.0.2.1","a"] | []
         {"type":"string","not":{"$ref":"#/definitions/a"},"definitions":{"a":{"allOf":[{"format":"ipv4"}]}}} | "a" | 1
         {"items":{"$ref":"#/oneOf/0/oneOf/1"},"oneOf":[{"oneOf":[{"type":"array"},{"type":"string","format":"ipv4"}]}]} | ["192.0.2.1"] | [1]
+        {"patternProperties":{"^\\w+/$":{"type":"string","oneOf":[{"format":"ipv4"},{"format":"ipv6"}]}}} | {"a/":"192.0.2.1"} | {"é/":1} | {"a/":1}
+        {"patternProperties":{"^\\d$":{"$ref":"#/definitions/a/oneOf/0"}},"definitions":{"a":{"oneOf":[{"type":"string","format":"ipv4"}]}}} | {"1":"192.0.2.1"} | {"1":1}
+        {"patternProperties":{"^\\d$":{"type":"string"}},"additionalProperties":false} | {"1":"a"} | {"a":"a"}
         {"format":"a","oneOf":[{"minimum":0},{"maximum":5}]} | 6 | 3
         {"format":"a","not":{"pattern":"^a"}} | "b" | "a"
     "##;

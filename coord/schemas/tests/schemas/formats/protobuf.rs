@@ -61,6 +61,20 @@ fn what_confluent_accepts_is_stored_with_the_import_of_its_options() {
 }
 
 #[test]
+fn a_default_in_proto3_is_kept_because_java_omits_values_that_equal_it() {
+    let text =
+        r#"syntax = "proto3"; message M { int32 a = 1 [default = -1]; string b = 2 [default = "a, b]"]; }"#;
+    let stored = parse(Protobuf, &parse(Protobuf, text).text(false).unwrap());
+    assert_eq!(stored.decode(&[0]).unwrap(), r#"{"a":-1,"b":"a, b]"}"#);
+    let json = r#"{"a":0,"b":""}"#;
+    assert_eq!(stored.decode(&stored.encode(json.as_bytes(), None).unwrap()).unwrap(), json);
+    assert_invalid(
+        Protobuf,
+        &[("syntax = 'proto3'; message M { int32 a = 1 [default = 'x']; }", "invalid default")],
+    );
+}
+
+#[test]
 fn a_descriptor_keeps_the_options_whose_import_it_lacks() {
     let schema = parse(Protobuf, OF_CONFLUENT);
     let mut descriptor = BASE64_STANDARD.decode(schema.serialized().unwrap()).unwrap();

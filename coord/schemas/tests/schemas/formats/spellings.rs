@@ -91,12 +91,15 @@ fn an_order_that_changes_the_meaning_of_records_is_told_apart() {
         "repeated MEntry m = 1; message MEntry { option map_entry = true; optional bool key = 1; optional bool value = 2; }",
     );
     let (a, b) = ("message A {}", "message B {}");
+    let aliases =
+        |first, second| format!("enum E {{ option allow_alias = true; {first} = 1; {second} = 1; }}");
     for (one, other, parts) in [
         (format!("{a} {map}"), format!("{a} {written}"), 3),
         (format!("{a} {map}"), format!("{map} {a}"), 2),
         (format!("{map} {a}"), format!("{written} {a}"), 1),
         (format!("{a} {written} {b}"), format!("{written} {a} {b}"), 1),
         ("enum E { A = 1; B = 2; }".to_owned(), "enum E { B = 2; A = 1; }".to_owned(), 1),
+        (aliases("A", "B"), aliases("B", "A"), 0),
         (format!("{a} {b}"), format!("{b} {a}"), 0),
     ] {
         let texts = [one, other].map(|body| format!("message M {{ {body} }}"));
