@@ -43,10 +43,12 @@ fn forbid_core_files() {
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
 }
 
-/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their mode.
+/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their mode. The operator's
+/// choice for the group stays, because nodes and backups may share files through it.
 fn create_private_files() {
+    const OTHERS: libc::mode_t = 0o007;
     // SAFETY: takes no pointers, and cannot fail.
-    unsafe { libc::umask(0o077) };
+    unsafe { libc::umask(libc::umask(OTHERS) | OTHERS) };
 }
 
 fn run(flags: &Flags) -> Result<(), Error> {

@@ -23,8 +23,8 @@ use crate::writer::Writer;
 const NODES: &str = "nodes";
 /// The directories whose objects hold records, znodes or credentials.
 const PRIVATE_DIRECTORIES: [&str; 3] = ["chunks", "packs", "points"];
-/// The permission bits of the group and of others.
-const NOT_OWNER: u32 = 0o077;
+/// The permission bits of users outside the file's group.
+const OTHERS: u32 = 0o007;
 const NICE: i32 = 10;
 /// In a directory, `object_store` writes a new object under this suffix, and hides it from listings.
 const STAGING_SUFFIX: &str = "#1";
@@ -55,12 +55,12 @@ impl ObjectBucket {
     }
 
     /// In a directory, removes other users' access to existing data. The umask protects new objects. The error names the path.
-    pub fn restrict_to_owner(&self) -> Result<(), String> {
+    pub fn exclude_others(&self) -> Result<(), String> {
         let Some(root) = &self.root else { return Ok(()) };
         for path in PRIVATE_DIRECTORIES.map(|name| root.join(name)) {
             let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode());
-            if mode & NOT_OWNER != 0 {
-                std::fs::set_permissions(&path, Permissions::from_mode(mode & !NOT_OWNER))
+            if mode & OTHERS != 0 {
+                std::fs::set_permissions(&path, Permissions::from_mode(mode & !OTHERS))
                     .map_err(|error| format!("{}: {error}", path.display()))?;
             }
         }

@@ -149,8 +149,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
         per_ip,
     };
     if let Some(bucket) = &bucket {
-        if let Err(error) = bucket.restrict_to_owner() {
-            broker_log::warn!(error, "cannot remove other users' access to the bucket; run chmod go= on it");
+        if let Err(error) = bucket.exclude_others() {
+            broker_log::warn!(error, "cannot remove other users' access to the bucket; run chmod o= on it");
         }
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;

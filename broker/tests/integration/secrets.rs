@@ -120,7 +120,7 @@ fn new_and_existing_objects_of_a_directory_bucket_are_private() {
     let (dir, bucket) = (directory(), directory());
     let existing = bucket.path().join("packs");
     fs::create_dir(&existing).expect("created");
-    fs::set_permissions(&existing, Permissions::from_mode(0o755)).expect("changed");
+    fs::set_permissions(&existing, Permissions::from_mode(0o775)).expect("changed");
     let url = format!("remote_url=file://{}", bucket.path().display());
     let broker = RunningBroker::start_in(dir, &["--set", &url, "--set", "restore_point_interval_ms=200"]);
     brokerctl(&broker, "topic create t --config remote.storage.enable=true", "");
@@ -128,8 +128,9 @@ fn new_and_existing_objects_of_a_directory_bucket_are_private() {
     wait_until(|| entries_below(&bucket.path().join("points")).iter().any(|path| path.is_file()));
     let mode = |path: &Path| path.metadata().map_or(0, |metadata| metadata.permissions().mode() & 0o777);
     for path in entries_below(bucket.path()) {
-        assert_eq!(mode(&path) & 0o077, 0, "{}", path.display());
+        assert_eq!(mode(&path) & 0o007, 0, "{}", path.display());
     }
+    assert_eq!(mode(&existing), 0o770, "other nodes may share it through the group");
     assert_eq!(mode(&broker.ready_file), 0o644);
 }
 
