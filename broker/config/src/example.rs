@@ -28,7 +28,9 @@ pub fn file(loaded: &Loaded) -> String {
         for line in setting.doc {
             let _ = writeln!(text, "#{line}");
         }
-        let value = match (setting.text)(config).map(|text| (redact::value(&text), text)) {
+        let is_opaque = ["_url", "_endpoint", "_certificates"].iter().any(|end| setting.name.ends_with(end));
+        let redacted = if is_opaque { redact::rejected } else { redact::value };
+        let value = match (setting.text)(config).map(|text| (redacted(&text), text)) {
             Some((shown, text)) if shown != text => quoted(&shown),
             _ => (setting.get)(config),
         };

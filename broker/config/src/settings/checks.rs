@@ -59,6 +59,7 @@ impl Config {
             unmatchable.map_or(Ok(()), |user| {
                 Err(format!("zookeeper_super_users: {user} must begin with sasl: or x509:"))
             }),
+            self.check_no_hidden_credentials(),
             self.check_groups(),
             self.check_transactions(),
             self.check_cluster(),

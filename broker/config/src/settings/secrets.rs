@@ -24,6 +24,21 @@ pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
 }
 
 impl Config {
+    /// Fails if a URL comes from the output of `--print-config`.
+    pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {
+        let urls = [
+            ("remote_url", &self.remote_url),
+            ("remote_endpoint", &self.remote_endpoint),
+            ("sasl_oauthbearer_jwks_endpoint_url", &self.sasl_oauthbearer_jwks_endpoint_url),
+        ];
+        match urls.into_iter().find(|(_, url)| url.as_ref().is_some_and(|url| url.contains(HIDDEN))) {
+            Some((name, _)) => {
+                Err(format!("{name} needs the actual value, which --print-config does not show"))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Replaces what may be a secret in the settings that should name its file. No such file exists, so only messages change.
     pub fn hide_misplaced_secrets(&mut self) {
         let is_misplaced = |path: &Path| redact::path(path) == HIDDEN;
@@ -34,6 +49,7 @@ impl Config {
             &mut self.delegation_token_secret_key_file,
             &mut self.restore_point_key_file,
             &mut self.sasl_kerberos_keytab,
+            &mut self.ssl_crl_location,
             &mut self.ssl_key_location,
             &mut self.ssl_keystore_location,
             &mut self.ssl_truststore_location,

@@ -18,13 +18,20 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
     }
     // Such a client could grant itself any permission.
     let is_unrestricted = call.shows(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    // Before the owner can be stored, a deployment script must still be able to repeat its configs.
+    let (image, name) = (call.shard.image(), DEAD_LETTER_OWNER.to_owned());
+    let configs = image.group_configs(group);
+    if image.format_version() < FormatVersion::V3
+        && is_unchanged(edit, &|name| configs.get(name).map(|value| value.trim()))
+    {
+        return Ok(());
+    }
     let owner = match new_value(edit, DEAD_LETTER_TOPIC) {
         None if is_unrestricted => return Ok(()),
         None => return check_scope(call, group, edit),
         Some(topic) if topic.is_empty() || is_unrestricted => None,
         Some(topic) => Some(new_owner(call, group, topic)?.to_string()),
     };
-    let name = DEAD_LETTER_OWNER.to_owned();
     match edit {
         ConfigEdit::Replace(configs) => configs.extend(owner.map(|owner| (name, Some(owner)))),
         ConfigEdit::Incremental(changes) => {
@@ -45,6 +52,13 @@ fn new_value<'e>(edit: &'e ConfigEdit, name: &str) -> Option<&'e str> {
         }
     };
     Some(value.unwrap_or_default().trim())
+}
+
+/// Whether an edit gives no new value to a config that decides what is copied.
+fn is_unchanged<'c>(edit: &ConfigEdit, current: &dyn Fn(&str) -> Option<&'c str>) -> bool {
+    [DEAD_LETTER_TOPIC, COPY_RECORDS, RECORD_TTL]
+        .into_iter()
+        .all(|name| new_value(edit, name).is_none_or(|value| current(name) == Some(value)))
 }
 
 /// The client as the owner. READ on the source topics is checked for each copy, because the group's topics can change.
@@ -83,7 +97,22 @@ fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), Refuse
         return Ok(());
     }
     let text = format!(
-        "Another user has set the dead-letter topic. To change {name}, set {DEAD_LETTER_TOPIC} in the same request."
+        "This user does not own the group's dead letters. To change {name}, set {DEAD_LETTER_TOPIC} in the same request."
     );
     Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_current_values_count_as_unchanged() {
+        let current = |name: &str| (name == DEAD_LETTER_TOPIC).then_some("dlq.a");
+        let is_repeated = |name: &str, value: &str| {
+            is_unchanged(&ConfigEdit::Replace(vec![(name.to_owned(), Some(value.to_owned()))]), &current)
+        };
+        assert!(is_repeated(DEAD_LETTER_TOPIC, "dlq.a"));
+        assert!(!is_repeated(DEAD_LETTER_TOPIC, "dlq.b") && !is_repeated(RECORD_TTL, "1"));
+    }
 }

@@ -73,6 +73,12 @@ pub fn run(args: &RestoreArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
             utc_text(newer.origin.time_ms)
         );
     }
+    if global.client().is_ok_and(|mut client| client.scram_users().is_ok_and(|users| !users.is_empty())) {
+        notice!(
+            "brokerctl: the point's users replace this cluster's, but the user who runs the restore keeps the current password; \
+             if it was revoked, run 'brokerctl user set' or 'brokerctl user remove' afterward"
+        );
+    }
     let mut missing = Vec::new();
     if !args.dry_run {
         follow(global)?;
