@@ -48,8 +48,11 @@ impl<'a> Proto3Default<'a> {
         let invalid = || invalid!("field {field} has an invalid default");
         let text = format!("message M {{ optional {field_type} f = 1 [default = {literal}]; }}");
         let parsed = protox_parse::parse("", &text).map_err(|_| invalid())?;
-        let value =
-            parsed.message_type.first().and_then(|message| message.field.first()?.default_value.clone());
+        let parsed =
+            parsed.message_type.first().and_then(|message| message.field.first()).ok_or_else(invalid)?;
+        // A wrapper message has presence, so its default changes no record. An enum's default is a name.
+        let is_name = literal.starts_with(char::is_alphabetic) && !["true", "false"].contains(&&*literal);
+        let value = parsed.default_value.clone().filter(|_| parsed.type_name.is_none() || is_name);
         let (mut scope, mut fields) = (&mut file.message_type, None);
         for name in messages {
             let message = scope.iter_mut().find(|message| message.name() == name).ok_or_else(invalid)?;
