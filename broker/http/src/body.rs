@@ -6,13 +6,19 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 
-use crate::limits::{Shortage, account};
+use tokio::time::{Instant, timeout_at};
+
+use crate::limits::{MEMORY, Shortage, account};
 
 /// The limit for a body, or for one object of a stream.
 pub const BYTES_MAX: usize = 8 << 20;
 /// A body, its parsed strings, and a Kafka request with its frame.
 pub const COPIES: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long memory stays reserved for the part of a body that has not arrived.
+const LEASE: Duration = Duration::from_millis(250);
+/// What is reserved for a body of unknown length.
+const EXPECTED_BYTES: usize = 1 << 20;
 /// Brackets and commas in a body that is parsed with serde.
 const JSON_TOKENS_MAX: usize = 100_000;
 /// A `serde_json::Value` with one member takes 700 bytes for three tokens.
@@ -62,7 +68,10 @@ impl Body {
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 
-    /// Reads the body, and charges [`COPIES`] of it to the request. If its length is known, it waits for that memory first.
+    /// Reads the body, and charges [`COPIES`] of it to the request.
+    ///
+    /// A large body first waits for all its memory, so that partial bodies cannot fill the budget. A slow one then gives back what it
+    /// does not use yet.
     pub async fn read_all(&mut self) -> Result<Vec<u8>, BodyError> {
         let length = match self {
             Body::Incoming(stream) => usize::try_from(stream.size_hint().lower()).unwrap_or(usize::MAX),
@@ -71,19 +80,38 @@ impl Body {
         if length > BYTES_MAX {
             return Err(too_large());
         }
-        account::reserve(COPIES * length).await.map_err(no_memory)?;
-        let (mut buffer, deadline) = (Vec::with_capacity(length), tokio::time::Instant::now() + TIMEOUT);
-        while let Some(chunk) =
-            tokio::time::timeout_at(deadline, self.next()).await.map_err(|_| timed_out())??
-        {
-            if buffer.len() + chunk.len() > BYTES_MAX {
+        let (mut buffer, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        let (mut memory, mut lease_end) = (MEMORY.empty(account::tenant()), None);
+        loop {
+            let chunk = match timeout_at(lease_end.unwrap_or(deadline), self.next()).await {
+                Ok(chunk) => chunk?,
+                Err(_) => {
+                    lease_end.take().ok_or_else(timed_out)?;
+                    memory.resize(buffer.len()).map_err(no_memory)?;
+                    continue;
+                }
+            };
+            let Some(chunk) = chunk else { break };
+            let received = buffer.len() + chunk.len();
+            if received > BYTES_MAX {
                 return Err(too_large());
             }
-            if length == 0 {
-                account::charge(COPIES * chunk.len()).map_err(no_memory)?;
+            if memory.amount() == 0 && COPIES * received > account::FREE_BYTES {
+                let expected = if length == 0 { EXPECTED_BYTES } else { length };
+                memory =
+                    Box::pin(MEMORY.wait(account::tenant(), COPIES * expected)).await.map_err(no_memory)?;
+                lease_end = Some(Instant::now() + LEASE);
+            }
+            if (1..received).contains(&memory.amount()) {
+                memory.resize(received).map_err(no_memory)?;
             }
             buffer.extend_from_slice(&chunk);
         }
+        let held = memory.split(COPIES * buffer.len());
+        let missing = COPIES * buffer.len() - held.amount();
+        drop(memory);
+        account::adopt(held);
+        account::reserve(missing).await.map_err(no_memory)?;
         Ok(buffer)
     }
 }

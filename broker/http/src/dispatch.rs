@@ -35,11 +35,20 @@ pub struct Arrival {
     pub channel: Channel,
 }
 
+/// The memory of a request's head. Handlers and the audit log keep copies of the URL.
+fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
+    const URL_COPIES: usize = 5;
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    URL_COPIES * request.uri().path_and_query().map_or(0, |url| url.as_str().len()) + headers.sum::<usize>()
+}
+
 /// Runs the handler on this thread.
 pub async fn answer(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
     let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
     let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
-    let Reply { mut response, stream } = match Request::new(request.map(Body::Incoming), peer, channel) {
+    let charged = account::charge(head_bytes(&request)).map_err(Response::from);
+    let request = charged.and_then(|()| Request::new(request.map(Body::Incoming), peer, channel));
+    let Reply { mut response, stream } = match request {
         Ok(request) => handler(request).await,
         Err(refusal) => refuse(refusal).into(),
     };

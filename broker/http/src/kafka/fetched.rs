@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_engine::controller::CONTROLLER_SHARD;
+use broker_engine::metadata::MetadataHost;
+use futures::FutureExt;
 use kafka_client::{ClientError, FetchLimits, OffsetSpec, PartitionsByBroker, TopicPartition};
 use protocol::ErrorCode;
 use protocol::client::isolation::AbortedTransactions;
@@ -12,16 +15,22 @@ use protocol::wire::Records;
 use super::error::no_memory;
 use super::transport::Client;
 use crate::access::{THROTTLE_WAIT_MAX, quota_exceeded};
-use crate::limits::{MEMORY, Share, Shortage, account};
+use crate::kafka::Operator;
+use crate::limits::{self, FETCHES, Share, Shortage, account};
 
-/// A full response and its copy.
-const RESERVED_BYTES: usize = 2 << 20;
+/// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
+const RESPONSE_BYTES: usize = 1 << 20;
+/// After this time a fetch gives up its share of [`FETCHES`], so that an unresponsive leader does not block the reads from others.
+const SLOW_FETCH: Duration = Duration::from_secs(1);
+
+/// The error of a partition whose next batch exceeds [`limits::item_bytes_max`].
+pub const BATCH_TOO_LARGE: ErrorCode = ErrorCode::RECORD_LIST_TOO_LARGE;
 
 /// One partition of a fetch response.
 pub struct Fetched {
     /// The partition's index.
     pub partition: i32,
-    /// Without an error, the other fields are valid.
+    /// Without an error, the other fields are valid. [`BATCH_TOO_LARGE`] says that the next batch exceeds the limit.
     pub error: ErrorCode,
     /// The first readable offset.
     pub log_start_offset: i64,
@@ -41,7 +50,7 @@ impl Fetched {
     fn new(partition: i32, data: &PartitionData<'_>) -> Result<Fetched, Shortage> {
         let batches = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
         Ok(Fetched {
-            memory: account::take(batches.len())?,
+            memory: account::take(if batches.len() > account::FREE_BYTES { batches.len() } else { 0 })?,
             partition,
             error: ErrorCode(data.error_code),
             log_start_offset: data.log_start_offset,
@@ -53,8 +62,68 @@ impl Fetched {
     }
 }
 
+/// The most that a fetch from `topic` is expected to return, as a share of [`FETCHES`].
+async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
+    let name = topic.to_owned();
+    let batch_bytes = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
+        std::future::ready(
+            shard.image().topic(&name).map_or(0, |topic| shard.log_config(&topic.configs).max_message_bytes),
+        )
+    });
+    (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max() / 2)
+}
+
 /// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
 pub async fn fetch(
+    (operator, client): (Operator<'_>, &Client<'_>),
+    leader: i32,
+    topic: &str,
+    positions: &[(i32, i64)],
+    isolation_level: i8,
+    max_wait_ms: i32,
+) -> Result<Vec<Fetched>, ClientError> {
+    // A long poll returns recent batches, which the cache holds anyway.
+    let mut permit = match max_wait_ms {
+        0 => Some(
+            FETCHES
+                .wait(account::tenant(), expected_bytes(operator, topic).await)
+                .await
+                .map_err(no_memory)?,
+        ),
+        _ => None,
+    };
+    let (mut parts, mut fetched) = (vec![(positions, max_wait_ms)], Vec::new());
+    while let Some((part, max_wait_ms)) = parts.pop() {
+        let mut request = request(client, leader, topic, part, isolation_level, max_wait_ms).boxed_local();
+        let outcome = match tokio::time::timeout(SLOW_FETCH, &mut request).await {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                drop(permit.take());
+                request.await
+            }
+        };
+        // A response that is too large is not decoded, so its partition is found by bisection.
+        match (outcome, part) {
+            (Err(error), [(partition, _)]) if error.code() == Some(BATCH_TOO_LARGE) => {
+                let data = PartitionData {
+                    error_code: BATCH_TOO_LARGE.0,
+                    high_watermark: i64::MAX,
+                    last_stable_offset: i64::MAX,
+                    ..Default::default()
+                };
+                fetched.push(Fetched::new(*partition, &data).map_err(no_memory)?);
+            }
+            (Err(error), [_, _, ..]) if error.code() == Some(BATCH_TOO_LARGE) => {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([(second, 0), (first, 0)]);
+            }
+            (outcome, _) => fetched.extend(outcome?),
+        }
+    }
+    Ok(fetched)
+}
+
+async fn request(
     client: &Client<'_>,
     leader: i32,
     topic: &str,
@@ -62,26 +131,20 @@ pub async fn fetch(
     isolation_level: i8,
     max_wait_ms: i32,
 ) -> Result<Vec<Fetched>, ClientError> {
-    // Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
-    let limits = FetchLimits { partition_max_bytes: 256 << 10, max_bytes: 1 << 20, max_wait_ms };
+    let limits =
+        FetchLimits { partition_max_bytes: 256 << 10, max_bytes: RESPONSE_BYTES as i32, max_wait_ms };
     let positions: Vec<_> = positions
         .iter()
         .map(|(partition, offset)| (TopicPartition::new(topic, *partition), *offset))
         .collect();
     let (mut fetched, mut throttled) = (Vec::new(), Duration::ZERO);
     loop {
-        // A long poll returns recent batches, which the cache holds anyway.
-        let reserved = match max_wait_ms {
-            0 => Some(MEMORY.wait(account::tenant(), RESERVED_BYTES).await.map_err(no_memory)?),
-            _ => None,
-        };
         let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
             fetched.push(Fetched::new(partition.partition, data));
         };
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =
             client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
-        drop(reserved);
         // A throttled response has no partitions, which must not pass for the end of the log.
         if throttle_ms <= 0 || !fetched.is_empty() {
             break;

@@ -16,7 +16,7 @@ mod transport;
 mod view;
 
 pub use error::{require, topic_error};
-pub use fetched::{Fetched, fetch};
+pub use fetched::{BATCH_TOO_LARGE, Fetched, fetch};
 pub use operator::Operator;
 pub use payload::{Payload, PayloadError};
 pub use positions::Positions;

@@ -100,18 +100,27 @@ pub fn charge(bytes: usize) -> Result<(), Shortage> {
     charged.unwrap_or(Ok(())).inspect(|()| prepare(bytes))
 }
 
-/// Like [`charge`], but it waits. It is meant for the start of a step, which holds nothing that others wait for.
+/// Like [`charge`], but it waits.
 pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
     if bytes <= FREE_BYTES {
         return charge(bytes);
     }
-    let share = Box::pin(MEMORY.wait(tenant(), bytes)).await?;
+    let share = match with(|state| state.memory.amount()).filter(|held| *held > FREE_BYTES) {
+        Some(held) => Box::pin(MEMORY.wait_for_more(tenant(), held, bytes)).await?,
+        None => Box::pin(MEMORY.wait(tenant(), bytes)).await?,
+    };
+    adopt(share);
+    Ok(())
+}
+
+/// Keeps a share of the current tenant until the end of the step.
+pub(crate) fn adopt(share: Share) {
+    let bytes = share.amount();
     with(|state| {
         state.owed += bytes;
         state.memory.merge(share);
     });
     prepare(bytes);
-    Ok(())
 }
 
 /// A share for memory that may outlive the step. It comes out of the step's charge as far as possible.
@@ -122,6 +131,11 @@ pub(crate) fn transfer(bytes: usize) -> Result<Share, Shortage> {
     });
     let mut share = share.unwrap_or_else(|| MEMORY.empty(Tenant::default()));
     share.resize(bytes).map(|()| share)
+}
+
+/// Fails if `bytes` could never be granted in addition to the charge of this step, so that the client does not retry.
+pub(crate) fn check_fits(bytes: usize) -> Result<usize, Shortage> {
+    MEMORY.check_total(with(|state| state.memory.amount()).unwrap_or(0) + bytes).map(|()| bytes)
 }
 
 /// A share for memory that is released before the step ends, or in a loop.

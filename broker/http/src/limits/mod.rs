@@ -36,6 +36,8 @@ pub(crate) static CONNECTIONS: [FairPool; 3] = [
 ];
 /// Health checks whose connection cannot be replaced. Further ones are answered too.
 pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
+/// The most bytes that the fetches in progress can return.
+pub(crate) static FETCHES: FairPool = FairPool::permits("fetches", MEMORY_BYTES_MIN / 4);
 /// The proxy's long polls and event streams.
 pub(crate) static READERS: FairPool = FairPool::with_reserve("readers", 512);
 /// Checks of credentials. They share their threads with the logins of Kafka clients.
@@ -49,7 +51,7 @@ pub(crate) static RECORD_WORKERS: FairPool = FairPool::permits("record-workers",
 
 /// All pools that can reject a client.
 pub fn pools() -> impl Iterator<Item = &'static FairPool> {
-    let others = [&MEMORY, &READERS, &LOGINS, &VALIDATIONS, &SCHEMA_WORKERS, &RECORD_WORKERS];
+    let others = [&MEMORY, &FETCHES, &READERS, &LOGINS, &VALIDATIONS, &SCHEMA_WORKERS, &RECORD_WORKERS];
     CONNECTIONS.iter().chain(&REQUESTS).chain(others)
 }
 
@@ -57,6 +59,7 @@ pub fn pools() -> impl Iterator<Item = &'static FairPool> {
 pub(crate) fn set_memory(node_bytes: u64) {
     heap::NODE_BYTES.store(node_bytes, std::sync::atomic::Ordering::Relaxed);
     MEMORY.set_capacity(usize::try_from(node_bytes / 4).unwrap_or(usize::MAX).max(MEMORY_BYTES_MIN));
+    FETCHES.set_capacity(item_bytes_max());
 }
 
 /// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at once.
@@ -64,10 +67,14 @@ pub fn item_bytes_max() -> usize {
     MEMORY.capacity() / 4
 }
 
+/// The error for what exceeds [`item_bytes_max`].
+pub fn item_too_large() -> Shortage {
+    Shortage::TooLarge { limit: item_bytes_max() }
+}
+
 /// Fails if `bytes` exceeds [`item_bytes_max`].
 pub fn check_item(bytes: usize) -> Result<usize, Shortage> {
-    let limit = item_bytes_max();
-    if bytes <= limit { Ok(bytes) } else { Err(MEMORY.reject(Shortage::TooLarge { limit })) }
+    if bytes <= item_bytes_max() { Ok(bytes) } else { Err(MEMORY.reject(item_too_large())) }
 }
 
 /// An upper bound on the size of `bytes` in JSON, as text or in base64.

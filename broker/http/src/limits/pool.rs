@@ -12,8 +12,8 @@ use super::{LOGGER, Tenant};
 
 /// A tenant may hold this many times what remains free, so at most three quarters of the pool.
 const HELD_PER_FREE: usize = 3;
-/// The lower factor for those who wait leaves room for the requests that have already begun.
-const HELD_PER_FREE_WAITING: usize = 1;
+/// The lower factor for new requests leaves room for those that have begun, which would otherwise wait for each other.
+const HELD_PER_FREE_AT_START: usize = 1;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a share is not granted.
@@ -50,8 +50,9 @@ pub struct Usage {
 struct Waiter {
     tenant: Tenant,
     amount: usize,
+    held_per_free: usize,
     /// When each level of its tenant joined the queue or was last served. The lowest goes first.
-    turns: [u64; 3],
+    turns: [i64; 3],
     grant: oneshot::Sender<Share>,
 }
 
@@ -66,7 +67,7 @@ struct State {
     used: usize,
     held: BTreeMap<u64, usize>,
     waiters: Vec<Waiter>,
-    turn: u64,
+    turn: i64,
 }
 
 /// A limited resource. Tenants that wait for it take turns.
@@ -140,6 +141,11 @@ impl FairPool {
         }
     }
 
+    /// Fails if one tenant could never hold `amount`.
+    pub(super) fn check_total(&self, amount: usize) -> Result<(), Shortage> {
+        self.check_size(amount, HELD_PER_FREE)
+    }
+
     fn allot(&'static self, state: &mut State, tenant: Tenant, amount: usize) -> Share {
         if amount > 0 {
             state.used += amount;
@@ -167,8 +173,28 @@ impl FairPool {
 
     /// Waits for a share, at most for 10 s.
     pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
-        self.check_size(amount, HELD_PER_FREE_WAITING)?;
-        let granted = match self.take_or_enqueue(tenant, amount) {
+        self.wait_within(tenant, amount, HELD_PER_FREE_AT_START).await
+    }
+
+    /// Like [`FairPool::wait`], for a request that already holds `held`.
+    pub(super) async fn wait_for_more(
+        &'static self,
+        tenant: Tenant,
+        held: usize,
+        more: usize,
+    ) -> Result<Share, Shortage> {
+        self.check_total(held + more)?;
+        self.wait_within(tenant, more, HELD_PER_FREE).await
+    }
+
+    async fn wait_within(
+        &'static self,
+        tenant: Tenant,
+        amount: usize,
+        held_per_free: usize,
+    ) -> Result<Share, Shortage> {
+        self.check_size(amount, held_per_free)?;
+        let granted = match self.take_or_enqueue(tenant, amount, held_per_free) {
             Ok(share) => return Ok(share),
             Err(granted) => tokio::time::timeout(QUEUE_TIMEOUT, granted).await,
         };
@@ -179,19 +205,21 @@ impl FairPool {
         &'static self,
         tenant: Tenant,
         amount: usize,
+        held_per_free: usize,
     ) -> Result<Share, oneshot::Receiver<Share>> {
         let mut state = self.lock();
-        if self.fits(&state, tenant, amount, HELD_PER_FREE_WAITING) {
+        if self.fits(&state, tenant, amount, held_per_free) {
             return Ok(self.allot(&mut state, tenant, amount));
         }
         state.waiters.retain(|waiter| !waiter.grant.is_closed());
         state.turn += 1;
-        let ((grant, granted), mut turns) = (oneshot::channel(), [state.turn; 3]);
+        // Subdivisions cost nothing to invent, so the newest goes first. Otherwise a burst of them would delay all later ones.
+        let ((grant, granted), mut turns) = (oneshot::channel(), [state.turn, -state.turn, -state.turn]);
         for waiter in &state.waiters {
             let levels = waiter.common_levels(tenant);
             turns[..levels].copy_from_slice(&waiter.turns[..levels]);
         }
-        state.waiters.push(Waiter { tenant, amount, turns, grant });
+        state.waiters.push(Waiter { tenant, amount, held_per_free, turns, grant });
         Err(granted)
     }
 
@@ -212,7 +240,7 @@ impl FairPool {
 
     fn next_grant(&'static self, state: &mut State) -> Option<(oneshot::Sender<Share>, Share)> {
         let fitting = state.waiters.iter().enumerate();
-        let fitting = fitting.filter(|(_, it)| self.fits(state, it.tenant, it.amount, HELD_PER_FREE_WAITING));
+        let fitting = fitting.filter(|(_, it)| self.fits(state, it.tenant, it.amount, it.held_per_free));
         let (index, _) = fitting.min_by_key(|(_, waiter)| waiter.turns)?;
         let Waiter { tenant, amount, grant, .. } = state.waiters.remove(index);
         state.turn += 1;
@@ -239,7 +267,7 @@ impl Share {
 
     /// Adds to it without waiting.
     pub fn grow(&mut self, more: usize) -> Result<(), Shortage> {
-        self.pool.check_size(self.amount + more, HELD_PER_FREE)?;
+        self.pool.check_total(self.amount + more)?;
         let added = self.pool.try_take(self.tenant, more);
         self.merge(added.ok_or_else(|| self.pool.reject(Shortage::Exhausted(self.pool.name)))?);
         Ok(())
@@ -309,9 +337,9 @@ mod tests {
             [(1, "a", "x"), (1, "a", "x"), (1, "a", "x"), (1, "a", "y"), (1, "b", "x"), (2, "a", "x")];
         let mut queue = logins.map(|(host, user, password)| {
             let tenant = Tenant::of_login([10, 0, 0, host].into(), user, password.as_bytes());
-            POOL.take_or_enqueue(tenant, 1).unwrap_err()
+            POOL.take_or_enqueue(tenant, 1, 1).unwrap_err()
         });
-        drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 1));
+        drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 1, 1));
         let mut order = Vec::new();
         for _ in logins {
             drop(held);
@@ -320,6 +348,6 @@ mod tests {
             order.push(index);
             held = share;
         }
-        assert_eq!(order, [0, 5, 4, 3, 1, 2]);
+        assert_eq!(order, [4, 5, 3, 0, 1, 2]);
     }
 }

@@ -3,7 +3,7 @@
 //! - `producer`: batches records across requests; `context`: what handlers share;
 //! - `cursor`, `reader`: positions, and reading from them;
 //! - `plain_produce`, `plain_consume`: the plain form;
-//! - `v2`, `v3`, `metadata`: Confluent's forms;
+//! - `v2_body`, `v2`, `v3`, `metadata`: Confluent's forms;
 //! - `routes`: from a path to its handler.
 
 mod context;
@@ -15,6 +15,7 @@ mod producer;
 mod reader;
 mod routes;
 mod v2;
+mod v2_body;
 mod v3;
 
 pub use context::Proxy;

@@ -8,7 +8,6 @@ use super::context::{Context, RECORDS_MAX, SchemaChoice, check_count};
 use super::producer::{Delivery, NewRecord};
 use crate::body;
 use crate::http::{Query, Request, Response};
-use crate::limits::account;
 use crate::schema_store::Operation;
 
 const PARAMETERS: [&str; 8] =
@@ -19,16 +18,20 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
     let (template, topic) = (template(&request.query)?, context.writable_topic(name).await?);
     let (body, query) = (request.body.read_all().await?, &request.query);
     let has_lines = matches!(&*request.media_type(), "application/x-ndjson" | "application/jsonl");
-    let values = match (has_lines, query.flag("tombstone")) {
-        (_, true) if !body.is_empty() => return Err(Response::error(400, "a tombstone has no body")),
-        (_, true) => vec![None],
-        (true, _) => lines(&body)?,
-        _ => vec![Some(body)],
-    };
-    if template.memory_bytes() * values.len() > body::BYTES_MAX {
+    if query.flag("tombstone") && !body.is_empty() {
+        return Err(Response::error(400, "a tombstone has no body"));
+    }
+    let has_values = has_lines && !query.flag("tombstone");
+    let count = if has_values { lines(&body)?.count() } else { 1 };
+    check_count(count)?;
+    if template.memory_bytes() * count > body::BYTES_MAX {
         return Err(body::too_large().into());
     }
-    account::charge(template.memory_bytes() * values.len())?;
+    NewRecord::reserve(count, template.memory_bytes()).await?;
+    let values = match has_values {
+        true => lines(&body)?.map(|line| Some(line.into())).collect(),
+        false => vec![Some(body).filter(|_| !query.flag("tombstone"))],
+    };
     let mut records: Vec<_> =
         values.into_iter().map(|value| NewRecord { value, ..template.clone() }).collect();
     for (part, parameter, message) in
@@ -81,12 +84,11 @@ fn template(query: &Query) -> Result<NewRecord, Response> {
     Ok(NewRecord { partition: query.number("partition")?, timestamp, key, value: None, headers })
 }
 
-fn lines(body: &[u8]) -> Result<Vec<Option<Vec<u8>>>, Response> {
+fn lines(body: &[u8]) -> Result<impl Iterator<Item = &str>, Response> {
     let text = std::str::from_utf8(body)
         .map_err(|error| Response::error(400, format!("the lines must be UTF-8: {error}")))?;
     let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
-    let values: Vec<_> = lines.take(RECORDS_MAX + 1).map(|line| Some(line.into())).collect();
-    check_count(values.len()).map(|()| values)
+    Ok(lines.take(RECORDS_MAX + 1))
 }
 
 fn describe(delivery: &Delivery) -> Value {

@@ -45,6 +45,11 @@ pub struct NewRecord {
 impl NewRecord {
     pub const OVERHEAD_BYTES: usize = 256;
 
+    /// Waits for the memory of `count` records and their results. `bytes` is what each takes apart from the request's body.
+    pub async fn reserve(count: usize, bytes: usize) -> Result<(), Response> {
+        Ok(account::reserve(count * ((1 + COPIES) * bytes + RESULT_BYTES)).await?)
+    }
+
     pub fn memory_bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         NewRecord::OVERHEAD_BYTES
@@ -99,7 +104,6 @@ impl Producer {
     ) -> Result<Vec<Delivery>, Response> {
         let bytes: usize = records.iter().map(NewRecord::memory_bytes).sum();
         let memory = Rc::new(account::transfer(COPIES * bytes)?);
-        account::charge(RESULT_BYTES * records.len())?;
         let (count, deadline) = (topic.partitions.len() as u32, Instant::now() + DELIVERY_TIMEOUT);
         let turn = self.requests.replace(self.requests.get().wrapping_add(1));
         let keyless =

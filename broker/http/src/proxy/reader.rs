@@ -197,7 +197,14 @@ impl Reader {
         let (context, name, mut fetched) = (self.context.clone(), Arc::clone(&self.topic.name), Vec::new());
         let client = context.client();
         let fetches = by_leader.iter().map(|(leader, some)| {
-            kafka::fetch(&client, *leader, &name, some, READ_COMMITTED, wait.as_millis() as i32)
+            kafka::fetch(
+                (context.operator(), &client),
+                *leader,
+                &name,
+                some,
+                READ_COMMITTED,
+                wait.as_millis() as i32,
+            )
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();
         let mut next = fetches.next().await;
@@ -238,6 +245,12 @@ impl Reader {
                         "offset {next} is beyond the end of {name}-{partition}; give an earlier one in 'from', or commit one"
                     ),
                 ));
+            }
+            kafka::BATCH_TOO_LARGE => {
+                return page.end_before(
+                    format_args!("the batch with offset {next} of {name}-{partition}"),
+                    limits::item_too_large(),
+                );
             }
             code if code.is_retriable() => {
                 return Err(Response::error(503, format!("{name}-{partition}: {}", code.message())));

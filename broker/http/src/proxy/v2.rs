@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::context::{Context, SchemaChoice, base64, check_count, integer, parse_json};
 use super::producer::NewRecord;
+use super::v2_body;
 use crate::http::{Request, Response};
-use crate::limits::account;
 use crate::schema_store::Operation;
 
 const SCHEMA_FIELDS: [&str; 4] = ["key_schema", "key_schema_id", "value_schema", "value_schema_id"];
@@ -38,10 +38,12 @@ pub async fn produce(
     };
     let topic = context.writable_topic(name).await?;
     super::producer::check_partition(&topic, partition.unwrap_or(0))?;
-    let (mut body, parsed) = parse_json(&request.body.read_all().await?)?;
-    let mut records = take_records(&mut body, is_binary, partition)?;
-    drop(parsed);
-    account::charge(records.len() * NewRecord::OVERHEAD_BYTES)?;
+    let text = request.body.read_all().await?;
+    let (others, records) = v2_body::split(&text);
+    let body = schema_fields(&others, records.len())?;
+    NewRecord::reserve(records.len(), NewRecord::OVERHEAD_BYTES).await?;
+    let records = records.into_iter().map(|record| parse_record(record, is_binary, partition));
+    let mut records = records.collect::<Result<Vec<_>, _>>()?;
     let mut response = json!({ "key_schema_id": null, "value_schema_id": null });
     for (part, schema_type) in Part::BOTH.into_iter().filter_map(|part| Some((part, schema_type?))) {
         let (text_key, id_key) = (format!("{}_schema", part.name()), format!("{}_schema_id", part.name()));
@@ -82,41 +84,32 @@ pub async fn produce(
     Ok(Response::json(&response))
 }
 
-/// Leaves only the schema fields in `body`, because parsed JSON takes many times the memory of its text.
-fn take_records(
-    body: &mut Json,
-    is_binary: bool,
-    partition: Option<i32>,
-) -> Result<Vec<NewRecord>, Response> {
-    let given = body.get("records").and_then(Json::as_array).unwrap_or_default();
-    check_count(given.len())?;
-    let record = |json: &Json| {
-        // Without this check, a misplaced value would become a tombstone.
-        if !matches!(json, Json::Object(members) if members.iter().all(|(key, _)| ["key", "value", "partition"].contains(&&**key)))
-        {
-            return Err(Response::error(
-                422,
-                "each record must be an object with only key, value and partition",
-            ));
-        }
-        let bytes = |key| {
-            json.given(key)
-                .map(|data| if is_binary { base64(data) } else { Ok(data.to_string().into()) })
-                .transpose()
-        };
-        Ok(NewRecord {
-            partition: integer(json, "partition")?.or(partition),
-            key: bytes("key")?,
-            value: bytes("value")?,
-            ..NewRecord::default()
-        })
+/// Checks the rest of a body that has `records` records, and returns only what names the schemas.
+fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
+    let (body, _memory) = parse_json(text)?;
+    check_count(body.get("records").and_then(Json::as_array).map_or(0, |_| records))?;
+    let is_kept = |(key, value): &&(String, Json)| {
+        SCHEMA_FIELDS.contains(&&**key) && !matches!(value, Json::Array(_) | Json::Object(_))
     };
-    let records = given.iter().map(record).collect();
-    if let Json::Object(members) = body {
-        members.retain(|(key, value)| {
-            SCHEMA_FIELDS.contains(&&**key) && !matches!(value, Json::Array(_) | Json::Object(_))
-        });
-        members.shrink_to_fit();
+    Ok(Json::Object(body.members().iter().filter(is_kept).cloned().collect()))
+}
+
+fn parse_record(text: &[u8], is_binary: bool, partition: Option<i32>) -> Result<NewRecord, Response> {
+    let (json, _memory) = parse_json(text)?;
+    // Without this check, a misplaced value would become a tombstone.
+    let is_known = |(key, _): &(String, Json)| ["key", "value", "partition"].contains(&&**key);
+    if !matches!(&json, Json::Object(members) if members.iter().all(is_known)) {
+        return Err(Response::error(422, "each record must be an object with only key, value and partition"));
     }
-    records
+    let bytes = |key| {
+        json.given(key)
+            .map(|data| if is_binary { base64(data) } else { Ok(data.to_string().into()) })
+            .transpose()
+    };
+    Ok(NewRecord {
+        partition: integer(&json, "partition")?.or(partition),
+        key: bytes("key")?,
+        value: bytes("value")?,
+        ..NewRecord::default()
+    })
 }

@@ -30,23 +30,21 @@ const ADMIN: &str = "
 
 /// With the registry, the proxy and the admin port.
 fn start() -> (RunningBroker, [Service; 3]) {
-    broker_runtime::limits::raise(libc::RLIMIT_NOFILE).unwrap();
-    let memory = format!("memory={MEMORY_BYTES}");
-    let broker = RunningBroker::start(&[
-        "--set",
-        HTTP_PORTS[0],
-        "--set",
-        HTTP_PORTS[1],
-        "--set",
-        &memory,
-        "--set=log_filter=warn",
-    ]);
+    let (broker, services) = start_in(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
     Client::new(&broker).create_topic(
         7,
         "secret",
         1,
-        &[("retention.ms", "-1"), ("max.message.bytes", "9000000")],
+        &[("retention.ms", "-1"), ("max.message.bytes", "30000000")],
     );
+    (broker, services)
+}
+
+fn start_in(dir: tempfile::TempDir) -> (RunningBroker, [Service; 3]) {
+    broker_runtime::limits::raise(libc::RLIMIT_NOFILE).unwrap();
+    let memory = format!("memory={MEMORY_BYTES}");
+    let flags = ["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set", &memory, "--set=log_filter=warn"];
+    let broker = RunningBroker::start_in(dir, &flags);
     let services = ["schema_registry", "http_proxy", "admin"].map(|port| Service::of(&broker, port));
     (broker, services)
 }
@@ -54,8 +52,13 @@ fn start() -> (RunningBroker, [Service; 3]) {
 fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], headers: usize) {
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     batch.append(1, None, Some(value), &vec![RecordHeader { key: b"", value: None }; headers]);
-    let results = crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch.build().unwrap());
-    assert_eq!(results[0].0, ErrorCode::NONE);
+    let batch = batch.build().unwrap();
+    // Like any client, it retries while the segment for a batch larger than the journal is prepared.
+    wait_until(|| match crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch)[0].0 {
+        ErrorCode::NONE => true,
+        ErrorCode::KAFKA_STORAGE_ERROR => false,
+        error => panic!("{error:?}"),
+    });
 }
 
 /// A connection from 127.0.0.`host` that has sent `text`, and whose kernel accepts little of the response.
@@ -224,22 +227,64 @@ fn a_record_that_expands_beyond_the_limit_is_named_and_can_be_skipped() {
     produce(&broker, Compression::None, b"first", 500_000);
     produce(&broker, Compression::Gzip, b"", 1_000_000);
     produce(&broker, Compression::Zstd, &vec![0; 30 << 20], 0);
+    produce(&broker, Compression::None, &vec![0; 25 << 20], 0);
     produce(&broker, Compression::None, b"last", 0);
     console.expect(
         r#"GET /v1/topics/secret/records/0/0 => {"more_headers":490000}
            GET /v1/topics/secret/records/0/1 => {"more_headers":990000}
            GET /v1/topics/secret/records/0/2 => !413 limit of 24 MiB
-           GET /v1/topics/secret/records?offset=2 => {"records":[{"offset":3}],"errors":[{"partition":0}]}"#,
+           GET /v1/topics/secret/records?offset=2 => {"records":[{"offset":4}],"errors":[{"partition":0}]}"#,
     );
     proxy.expect(
         r#"GET /v1/topics/secret/records?from=0:1 => !413 offset 1 of secret-0
            GET /v1/topics/secret/records?from=0:2 => !413 offsets 2 to 2 of secret-0
-           GET /v1/topics/secret/records?from=0:3 => {"records":[{"value":"last"}]}"#,
+           GET /v1/topics/secret/records?from=0:3 => !413 offset 3 of secret-0
+           GET /v1/topics/secret/records?from=0:4 => {"records":[{"value":"last"}]}"#,
     );
     let mut page = String::new();
     proxy.open("GET /v1/topics/secret/records").1.read_to_string(&mut page).unwrap();
     assert_eq!(page.matches(r#"{"name":"","value":null}"#).count(), 500_000);
     assert!(broker.peak_resident_bytes() <= MEMORY_BYTES);
+}
+
+#[test]
+fn slow_readers_of_an_uncached_record_and_long_urls_stay_within_memory() {
+    let (broker, _) = start();
+    produce(&broker, Compression::None, &vec![0xff; 10 << 20], 0);
+    let dir = broker.terminate_keeping_data().1;
+    let (broker, [registry, proxy, _]) = start_in(dir);
+    let read = head("GET", "/v1/topics/secret/records", 0);
+    let readers: Vec<_> = storage::sweep::seeds(0..100)
+        .map(|host| stalled(1 + host as u8 % 10, proxy.address, &read))
+        .collect();
+    let statuses: Vec<u16> = readers.iter().map(status).collect();
+    assert!(statuses.contains(&200) && statuses.contains(&429), "{statuses:?}");
+    drop(readers);
+    let upload = head("POST", &format!("/subjects/a/versions?{}", "x".repeat(30_000)), 4000);
+    let _uploads: Vec<_> = (0..1000).map(|_| stalled(1, registry.address, &upload)).collect();
+    wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") > 0.7);
+    assert!(broker.peak_resident_bytes() <= MEMORY_BYTES / 10 * 11, "{}", broker.peak_resident_bytes());
+}
+
+#[test]
+fn ordinary_heavy_requests_succeed_beside_stalled_uploads() {
+    let (broker, [_, proxy, console]) = start();
+    let upload = head("POST", "/v1/topics/secret/records", BODY_BYTES_MAX) + &"x".repeat(10_000);
+    let _stalled: Vec<_> = (1..5).map(|host| stalled(host, proxy.address, &upload)).collect();
+    let record = json!({ "value": (0..60).map(|field| (format!("f{field}"), json!(1))).collect::<serde_json::Map<_, _>>() });
+    let v2 = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
+    v2.ok(&format!(r#"POST /topics/secret {{"records":[{}]}}"#, vec![record.to_string(); 10_000].join(",")));
+
+    Client::new(&broker).create_topic(7, "wide", 200, &[("retention.ms", "-1")]);
+    let lines = format!("POST /v1/topics/wide/records {}", "a\n".repeat(10_000));
+    let requests = [(); 12].map(|()| proxy.with("Content-Type: application/x-ndjson").write(&lines));
+    for mut request in requests {
+        let mut response = String::new();
+        request.read_to_string(&mut response).unwrap();
+        assert!(response.contains(" 200 OK"), "{response:.300}");
+    }
+    let page = console.ok("GET /v1/topics/wide/records?oldest&limit=500");
+    assert!(page["errors"] == json!([]) && page["records"][0]["offset"] == 0, "{}", page["errors"]);
 }
 
 #[test]
@@ -283,7 +328,11 @@ fn wrong_passwords_do_not_delay_another_login() {
     let (deployment, [registry, ..]) = super::routes::start();
     let node = deployment.node(super::deployment::Node::SecuredBroker);
     let guesses: Vec<_> = (0..GUESSES)
-        .map(|guess| registry.as_user("admin", &guess.to_string()).write("GET /subjects"))
+        .map(|guess| {
+            registry
+                .as_user(&["alice".to_owned(), guess.to_string()][guess % 2], &guess.to_string())
+                .write("GET /subjects")
+        })
         .collect();
     wait_until(|| pool_metric(node, "broker_http_pool_usage_ratio", "logins") == 1.0);
     registry.as_user("alice", super::deployment::PASSWORD).ok("GET /subjects");

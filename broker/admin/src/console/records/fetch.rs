@@ -79,8 +79,15 @@ impl Reader<'_> {
             if positions.is_empty() {
                 break;
             }
-            for data in
-                kafka::fetch(&client, leader, self.topic, &std::mem::take(&mut positions), level, 0).await?
+            for data in kafka::fetch(
+                (self.operator, &client),
+                leader,
+                self.topic,
+                &std::mem::take(&mut positions),
+                level,
+                0,
+            )
+            .await?
             {
                 let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
                     continue;
@@ -141,6 +148,13 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
                 return piece;
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
+            // Where the batch ends is unknown.
+            kafka::BATCH_TOO_LARGE => {
+                let shortage = limits::item_too_large();
+                piece.error =
+                    Some(format!("cannot read the record batch with offset {}: {shortage}", wanted.from));
+                (piece.next, piece.shortage) = (wanted.from + 1, Some(shortage));
+            }
             code => piece.error = Some(code.message().to_owned()),
         }
         let records = data.batches;

@@ -23,6 +23,8 @@ const PATIENCE_MAX: Duration = Duration::from_secs(10);
 /// Each window back has so many times the offsets of the one before, as long as that was quick.
 const GROWTH: i64 = 4;
 const QUICK: Duration = Duration::from_millis(300);
+/// The fewest records that are kept of a fetch, going ahead.
+const AHEAD_MIN: usize = 16;
 /// A page ends with the record that reaches this size.
 const PAGE_BYTES: usize = 8 << 20;
 
@@ -185,6 +187,8 @@ impl Search<'_> {
         let mut found = Found::default();
         let window_offsets = (self.limit / lanes.len().max(1)).max(1) as i64;
         lanes.iter_mut().for_each(|lane| lane.window_offsets = window_offsets);
+        // Every lane needs a first record, but together they supply only `limit`.
+        let ahead_max = (2 * window_offsets as usize).max(AHEAD_MIN).min(self.limit);
         for turn in 1.. {
             let (is_late, is_over) = (begun.elapsed() >= PATIENCE, begun.elapsed() >= PATIENCE_MAX);
             // A window that is not read to its end has brought nothing.
@@ -197,7 +201,7 @@ impl Search<'_> {
                 }
                 continue;
             }
-            self.feed(hungry, turn, &mut found).await;
+            self.feed(hungry, turn, ahead_max, &mut found).await;
             // Others have something to ask, too.
             tokio::task::yield_now().await;
         }
@@ -231,7 +235,7 @@ impl Search<'_> {
     }
 
     /// Reads on in these partitions, at all their leaders at once.
-    async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, found: &mut Found) {
+    async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, ahead_max: usize, found: &mut Found) {
         hungry.sort_by_key(|lane| lane.turn);
         let mut by_leader: BTreeMap<Option<i32>, Vec<Wanted>> = BTreeMap::new();
         for lane in &mut hungry {
@@ -239,7 +243,7 @@ impl Search<'_> {
             by_leader.entry(leader).or_default().push(lane.wanted(self.direction));
         }
         let keep = match self.direction {
-            Direction::Ahead => Keep::First(self.limit),
+            Direction::Ahead => Keep::First(ahead_max),
             Direction::Back => Keep::Last(self.limit),
         };
         let asked = by_leader.iter().map(|(leader, wanted)| async move {

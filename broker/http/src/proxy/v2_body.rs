@@ -1,0 +1,72 @@
+//! Splits the body of a v2 produce request. Its records are parsed one by one, because parsed JSON takes many times the memory of its text.
+
+use schemas::json::{Json, Scanner};
+
+use super::context::RECORDS_MAX;
+
+/// The body with an empty array `records`, and the texts of that array's elements, up to one more than the limit.
+pub fn split(body: &[u8]) -> (Vec<u8>, Vec<&[u8]>) {
+    let (mut others, mut records, mut scanner) = (Vec::new(), Vec::new(), Scanner::default());
+    // Where the text that is in neither result begins, and the position after the last bracket or comma of the outer object.
+    let (mut start, mut member_start) = (0, 0);
+    let (mut depth, mut is_in_records) = (0, false);
+    for (at, &byte) in body.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
+        depth += i64::from(matches!(byte, b'{' | b'['));
+        match (depth, byte) {
+            (1, b'{' | b',') => member_start = at + 1,
+            (2, b'[') if is_records_key(&body[std::mem::replace(&mut member_start, at)..at]) => {
+                others.extend(&body[start..=at]);
+                (start, is_in_records) = (at + 1, true);
+                records.clear();
+            }
+            (2, b',' | b']') if is_in_records => {
+                let is_empty_array =
+                    byte == b']' && records.is_empty() && body[start..at].trim_ascii().is_empty();
+                if !is_empty_array && records.len() <= RECORDS_MAX {
+                    records.push(&body[start..at]);
+                }
+                is_in_records = byte == b',';
+                start = at + usize::from(is_in_records);
+            }
+            _ => {}
+        }
+        depth -= i64::from(matches!(byte, b'}' | b']'));
+    }
+    others.extend(&body[start..]);
+    (others, records)
+}
+
+fn is_records_key(text: &[u8]) -> bool {
+    let key = text
+        .trim_ascii()
+        .strip_suffix(b":")
+        .filter(|key| key.trim_ascii().starts_with(b"\"") && key.len() < 1024);
+    key.is_some_and(|key| Json::parse(key).is_ok_and(|key| key.as_str() == Some("records")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The records of a body that is valid in all its parts.
+    fn records(body: &[u8]) -> Option<Vec<Json>> {
+        let (others, records) = split(body);
+        let has_array = Json::parse(&others).ok()?.get("records").and_then(Json::as_array).is_some();
+        let records = records.into_iter().map(|text| Json::parse(text).ok()).collect::<Option<_>>()?;
+        Some(if has_array { records } else { Vec::new() })
+    }
+
+    #[test]
+    fn splitting_agrees_with_parsing_after_any_one_byte_is_removed_or_doubled() {
+        let body =
+            br#"{"a":[1,{"records":[2]}], "records" : [ {"value":["],\"",{}]}, 3 ,[4]],"b":"[", "c":[]}"#;
+        assert_eq!(split(body).1.len(), 3);
+        for (at, copies) in (0..body.len()).flat_map(|at| [(at, 0), (at, 2)]) {
+            let changed = [&body[..at], &body[at..=at].repeat(copies), &body[at + 1..]].concat();
+            let whole = Json::parse(&changed).ok();
+            let expected =
+                whole.map(|it| it.get("records").and_then(Json::as_array).unwrap_or_default().to_vec());
+            assert_eq!(records(&changed), expected, "{}", changed.escape_ascii());
+        }
+    }
+}
