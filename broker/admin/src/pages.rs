@@ -49,7 +49,7 @@ fn unresponsive<E>(_: E) -> Response {
     Response::text(503, "a shard is not responding\n")
 }
 
-/// Answers a request under `/health/`, which needs neither TLS nor a token.
+/// Handles a request under `/health/`, which needs neither TLS nor a token.
 pub async fn probe(admin: &Admin, request: Request) -> Reply {
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     Reply::from(match path[..] {
@@ -63,7 +63,7 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
     })
 }
 
-/// Answers any request.
+/// Handles any request.
 pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
     if request.path[0] == "health" {
         return probe(admin, request).await;

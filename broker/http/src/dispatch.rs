@@ -18,7 +18,7 @@ use crate::http::{Channel, Reply, Request, Response, spawn};
 use crate::limits::Shortage;
 use crate::limits::account::{self, Account};
 
-/// Answers the requests of a port.
+/// Handles the requests of a port.
 pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
 
 /// An error aborts the connection, so that the client cannot take a truncated body for the whole.
@@ -43,7 +43,7 @@ fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
 }
 
 /// Runs the handler on this thread.
-pub async fn answer(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
+pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
     let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
     let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
     let charged = account::charge(head_bytes(&request)).map_err(Response::from);
@@ -77,25 +77,25 @@ pub struct Job {
     result: oneshot::Sender<(Response, Option<mpsc::Receiver<Chunk>>)>,
 }
 
-/// Has the thread that runs [`serve`] answer a request. Each connection has at most one in the queue.
+/// Forwards a request to the thread that runs [`serve`]. Each connection has at most one in the queue.
 pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, arrival: Arrival) -> Output {
-    let (result, answered) = oneshot::channel();
+    let (result, response) = oneshot::channel();
     drop(jobs.send(Job { arrival, account: account::current(), result }));
-    let (response, chunks) = answered.await.expect("the thread runs as long as the process");
+    let (response, chunks) = response.await.expect("the thread runs as long as the process");
     (
         response,
         chunks.map(|mut chunks| stream::poll_fn(move |context| chunks.poll_recv(context)).boxed_local()),
     )
 }
 
-/// Answers forwarded requests. A handler is cancelled when its client disconnects.
+/// Handles forwarded requests. A handler is cancelled when its client disconnects.
 pub async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
     let handler = Rc::new(handler);
     while let Some(Job { arrival, account, mut result }) = jobs.recv().await {
         let handler = Rc::clone(&handler);
         spawn(account.run(async move {
             let ended =
-                future::select(result.closed().boxed_local(), answer(&handler, arrival).boxed_local());
+                future::select(result.closed().boxed_local(), handle(&handler, arrival).boxed_local());
             let future::Either::Right(((response, stream), closed)) = ended.await else { return };
             drop(closed);
             let (sender, chunks) = mpsc::channel(1);

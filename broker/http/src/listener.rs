@@ -40,7 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
 /// How long to wait when there is no file descriptor left for a new connection.
 const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
-/// How long a client may go on sending a body that was rejected.
+/// How long a client may continue to send a body that was rejected.
 const LINGER: Duration = Duration::from_secs(5);
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -60,7 +60,7 @@ pub struct Listener {
     pub admin: &'static Admin,
     pub port: Port,
     pub handler: Handler,
-    /// The thread that answers everything but health checks, which must not wait for other work.
+    /// The thread that handles everything but health checks, which must not wait for other work.
     pub console: Option<mpsc::UnboundedSender<Job>>,
 }
 
@@ -174,7 +174,7 @@ impl Listener {
         let (mut response, stream) = match &self.console {
             _ if lacks_tls => (Response::coded(400, "this port requires TLS; use https://"), None),
             Some(console) if !is_probe => dispatch::forward(console, arrival).await,
-            _ => dispatch::answer(&self.handler, arrival).await,
+            _ => dispatch::handle(&self.handler, arrival).await,
         };
         // An unauthenticated client must not hold a connection for long.
         if lacks_tls || response.status == 401 && self.port != Port::Admin {

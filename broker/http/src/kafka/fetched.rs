@@ -47,10 +47,13 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    fn new(partition: i32, data: &PartitionData<'_>) -> Result<Fetched, Shortage> {
+    /// `free_bytes` is what the response may still use without a charge.
+    fn new(partition: i32, data: &PartitionData<'_>, free_bytes: &mut usize) -> Result<Fetched, Shortage> {
         let batches = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
+        let charged = batches.len().saturating_sub(*free_bytes);
+        *free_bytes -= batches.len() - charged;
         Ok(Fetched {
-            memory: account::take(if batches.len() > account::FREE_BYTES { batches.len() } else { 0 })?,
+            memory: account::take(charged)?,
             partition,
             error: ErrorCode(data.error_code),
             log_start_offset: data.log_start_offset,
@@ -111,7 +114,7 @@ pub async fn fetch(
                     last_stable_offset: i64::MAX,
                     ..Default::default()
                 };
-                fetched.push(Fetched::new(*partition, &data).map_err(no_memory)?);
+                fetched.push(Fetched::new(*partition, &data, &mut 0).map_err(no_memory)?);
             }
             (Err(error), [_, _, ..]) if error.code() == Some(BATCH_TOO_LARGE) => {
                 let (first, second) = part.split_at(part.len() / 2);
@@ -137,10 +140,10 @@ async fn request(
         .iter()
         .map(|(partition, offset)| (TopicPartition::new(topic, *partition), *offset))
         .collect();
-    let (mut fetched, mut throttled) = (Vec::new(), Duration::ZERO);
+    let (mut fetched, mut throttled, mut free_bytes) = (Vec::new(), Duration::ZERO, account::FREE_BYTES);
     loop {
         let visit = |partition: &TopicPartition, data: &PartitionData<'_>| {
-            fetched.push(Fetched::new(partition.partition, data));
+            fetched.push(Fetched::new(partition.partition, data, &mut free_bytes));
         };
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =

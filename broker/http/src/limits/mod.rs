@@ -34,7 +34,7 @@ pub(crate) static CONNECTIONS: [FairPool; 3] = [
     FairPool::permits("schema-registry-connections", 1536),
     FairPool::permits("http-proxy-connections", 1536),
 ];
-/// Health checks whose connection cannot be replaced. Further ones are answered too.
+/// Health checks whose connection cannot be replaced. Further ones still get a response.
 pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
 /// The most bytes that the fetches in progress can return.
 pub(crate) static FETCHES: FairPool = FairPool::permits("fetches", MEMORY_BYTES_MIN / 4);

@@ -233,7 +233,7 @@ impl FairPool {
         }
         state.waiters.retain(|waiter| !waiter.grant.is_closed());
         let grants: Vec<_> = std::iter::from_fn(|| self.next_grant(&mut state)).collect();
-        // A share that nobody receives is released, which needs the lock.
+        // An undelivered share is released, which needs the lock.
         drop(state);
         grants.into_iter().for_each(|(grant, share)| drop(grant.send(share)));
     }
@@ -267,6 +267,9 @@ impl Share {
 
     /// Adds to it without waiting.
     pub fn grow(&mut self, more: usize) -> Result<(), Shortage> {
+        if more == 0 {
+            return Ok(());
+        }
         self.pool.check_total(self.amount + more)?;
         let added = self.pool.try_take(self.tenant, more);
         self.merge(added.ok_or_else(|| self.pool.reject(Shortage::Exhausted(self.pool.name)))?);

@@ -26,7 +26,7 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// A deletion never follows an alias: whoever set the alias would choose what the caller deletes.
+    /// A deletion never follows an alias: the user who set the alias would choose what the caller deletes.
     pub(super) async fn delete(&self, subject: &str, version: Option<Selector>) -> Outcome {
         self.require(Operation::Delete, subject)?;
         if self.admin.schemas.read(|state| state.resolve_alias(subject)) != subject {
