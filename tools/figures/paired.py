@@ -6,6 +6,7 @@ It requires openssl and wrk.
 
 import argparse
 import contextlib
+import functools
 import json
 import re
 import statistics
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 
 from certificates import Certificates
 from machine import Broker, Machine, start
-from schemas import cpu_seconds, wrk_arguments
+from schemas import cpu_seconds, import_schemas, wrk_arguments
 from small import ONE_RECORD
 
 SECONDS = 3
@@ -44,6 +45,14 @@ def http_produce(broker: Broker) -> list[str]:
     return [*wrk_arguments(broker, "HTTP produce"), f"-d{SECONDS}s"]
 
 
+import_once = functools.cache(import_schemas)
+
+
+def schema_lookups(broker: Broker) -> list[str]:
+    import_once(broker)
+    return [*wrk_arguments(broker, "lookups by id"), f"-d{SECONDS}s"]
+
+
 def handshakes(broker: Broker) -> list[str]:
     return ["openssl", "s_time", "-connect", broker.bootstrap, "-new", "-time", str(SECONDS)]
 
@@ -58,6 +67,7 @@ PLAIN = {
     "offset commits": bench("commits", "--members", "64", "--topic", "commits", *TIMED),
     "transactions": bench("produce", "--topic", "transactions", "--transactional", "--producers", "50", "--rate", "max", *TIMED),
     "HTTP produce": program(http_produce, r"(\d+) requests in"),
+    "schema lookups": program(schema_lookups, r"(\d+) requests in"),
 }
 TLS = {
     "produce over TLS": bench("produce", "--topic", "large", *LARGE, *TIMED),
@@ -80,7 +90,7 @@ def cpu_per_operation(brokers: list[Broker], load: Load) -> list[float]:
 def compare(machines: list[Machine], loads: dict[str, Load], turns: int, *arguments: str, certificates: Certificates | None = None) -> None:
     """Prints a table row for each load."""
     with contextlib.ExitStack() as stack:
-        brokers = [stack.enter_context(machine.broker("--memory", "512M", *arguments, certificates=certificates)) for machine in machines]
+        brokers = [stack.enter_context(machine.broker("--memory", "1G", *arguments, certificates=certificates)) for machine in machines]
         for name, load in loads.items():
             # The first run creates the topics and touches the memory.
             _, *runs = (cpu_per_operation(brokers[::order], load)[::order] for order in ((-1) ** turn for turn in range(turns + 1)))
@@ -102,7 +112,7 @@ def main() -> None:
     print("| load | old, µs | new, µs | ratio | its range |\n|---|---|---|---|---|")
     try:
         if plain:
-            compare(machines, plain, options.turns, "--http-proxy", "127.0.0.1:0")
+            compare(machines, plain, options.turns, "--http-proxy", "127.0.0.1:0", "--schema-registry", "127.0.0.1:0")
         if tls:
             compare(machines, tls, options.turns, certificates=Certificates(f"{machines[0].folder}/certificates"))
     finally:

@@ -52,6 +52,10 @@ def exported(number: int) -> str:
     return json.dumps({"key": {"keytype": "SCHEMA"} | version, "value": version | {"id": number, "schema": json.dumps(schema, separators=(",", ":"))}})
 
 
+def import_schemas(broker: Broker) -> None:
+    brokerctl(broker, "schema", "import", "-", data="\n".join(map(exported, range(1, SCHEMAS + 1))).encode())
+
+
 def restart_seconds(broker: Broker) -> tuple[float, float]:
     """Until the node is ready, and until the registry has responded from its complete state."""
     ready, begun = broker.restart(), time.monotonic()
@@ -134,7 +138,7 @@ def schemas(machine: Machine, figures: Any, options: argparse.Namespace) -> None
     """Lookups and restart with 100,000 schemas, the cost of id validation, and Kafka produce latency under HTTP load. Needs wrk."""
     with machine.broker("--memory", "1G", "--schema-registry", "127.0.0.1:0", "--http-proxy", "127.0.0.1:0") as broker:
         empty = [restart_seconds(broker) for _ in range(5)]
-        brokerctl(broker, "schema", "import", "-", data="\n".join(map(exported, range(1, SCHEMAS + 1))).encode())
+        import_schemas(broker)
         full = [restart_seconds(broker) for _ in range(5)]
         for index, event in enumerate(("the node is ready", "the registry responds")):
             figures.add(f"restart with {SCHEMAS:,} schemas: added time until {event}", statistics.median(a[index] - b[index] for a, b in zip(full, empty)), "s")
