@@ -14,7 +14,7 @@ use crate::limits::{MEMORY, Shortage, account};
 pub const BYTES_MAX: usize = 8 << 20;
 /// A body, its parsed strings, and a Kafka request with its frame.
 pub const COPIES: usize = 4;
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long memory stays reserved for the part of a body that has not arrived.
 const LEASE: Duration = Duration::from_millis(250);
 /// What is reserved for a body of unknown length.

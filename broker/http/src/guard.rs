@@ -84,7 +84,9 @@ fn check_site(request: &Request) -> Result<(), Response> {
 
 /// Counts a request that has no user among those in progress on the admin port.
 pub fn admit_address(request: &Request) -> Result<(), Response> {
-    Ok(account::admit(&REQUESTS[Port::Admin as usize], Tenant::of_address(request.peer.ip()))?)
+    // Anonymous clients of the other ports must not lock out a scraper on their host.
+    let tenant = Tenant::named(Tenant::of_address(request.peer.ip()));
+    Ok(account::admit(&REQUESTS[Port::Admin as usize], tenant)?)
 }
 
 /// Counts the request among those in progress, and charges its resources to the caller.

@@ -20,7 +20,7 @@ use crate::limits::{self, FETCHES, Share, Shortage, account};
 
 /// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// After this time a fetch gives up its share of [`FETCHES`], so that an unresponsive leader does not block the reads from others.
+/// After this time a fetch gives up its share of [`FETCHES`], so that reads from an unresponsive leader fail without queuing.
 const SLOW_FETCH: Duration = Duration::from_secs(1);
 
 /// The error of a partition whose next batch exceeds [`limits::item_bytes_max`].
@@ -73,31 +73,34 @@ async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
             shard.image().topic(&name).map_or(0, |topic| shard.log_config(&topic.configs).max_message_bytes),
         )
     });
-    (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max() / 2)
+    (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max())
 }
 
 /// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
 pub async fn fetch(
-    (operator, client): (Operator<'_>, &Client<'_>),
+    operator: Operator<'_>,
     leader: i32,
     topic: &str,
     positions: &[(i32, i64)],
     isolation_level: i8,
     max_wait_ms: i32,
 ) -> Result<Vec<Fetched>, ClientError> {
-    // A long poll returns recent batches, which the cache holds anyway.
-    let mut permit = match max_wait_ms {
-        0 => Some(
-            FETCHES
-                .wait(account::tenant(), expected_bytes(operator, topic).await)
-                .await
-                .map_err(no_memory)?,
-        ),
-        _ => None,
-    };
-    let (mut parts, mut fetched) = (vec![(positions, max_wait_ms)], Vec::new());
-    while let Some((part, max_wait_ms)) = parts.pop() {
-        let mut request = request(client, leader, topic, part, isolation_level, max_wait_ms).boxed_local();
+    if max_wait_ms > 0 {
+        match request(&operator.polling_client(), leader, topic, positions, isolation_level, max_wait_ms)
+            .await
+        {
+            // Records have arrived, but too many at once.
+            Err(error)
+                if matches!(error.code(), Some(BATCH_TOO_LARGE | ErrorCode::THROTTLING_QUOTA_EXCEEDED)) => {}
+            outcome => return outcome,
+        }
+    }
+    let (client, tenant) = (&operator.client(), account::tenant().on_node(leader));
+    let mut permit =
+        Some(FETCHES.wait(tenant, expected_bytes(operator, topic).await).await.map_err(no_memory)?);
+    let (mut parts, mut fetched) = (vec![positions], Vec::new());
+    while let Some(part) = parts.pop() {
+        let mut request = request(client, leader, topic, part, isolation_level, 0).boxed_local();
         let outcome = match tokio::time::timeout(SLOW_FETCH, &mut request).await {
             Ok(outcome) => outcome,
             Err(_) => {
@@ -118,7 +121,7 @@ pub async fn fetch(
             }
             (Err(error), [_, _, ..]) if error.code() == Some(BATCH_TOO_LARGE) => {
                 let (first, second) = part.split_at(part.len() / 2);
-                parts.extend([(second, 0), (first, 0)]);
+                parts.extend([second, first]);
             }
             (outcome, _) => fetched.extend(outcome?),
         }

@@ -20,7 +20,7 @@ use protocol::wire::Few;
 use super::error::no_memory;
 use crate::access::Port;
 use crate::kafka::Operator;
-use crate::limits::{self, account};
+use crate::limits::{self, FETCHES, Share, Shortage, account};
 
 /// The timeout that is sent in requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,28 +83,41 @@ impl<'a> Operator<'a> {
 
     /// A client that retries, for requests that are safe to repeat.
     pub fn retrying_client(self, retry_timeout: Duration) -> Client<'a> {
+        self.client_with(retry_timeout, false)
+    }
+
+    /// A client for long polls, which wait without a share of [`FETCHES`]. A response that then gets none is dropped on arrival.
+    pub(super) fn polling_client(self) -> Client<'a> {
+        self.client_with(Duration::ZERO, true)
+    }
+
+    fn client_with(self, retry_timeout: Duration, is_polling: bool) -> Client<'a> {
         let config = Config {
             retry_timeout,
             ..Config::new(self.caller.port.client_id(), Vec::new(), REQUEST_TIMEOUT)
         };
-        Client::new(NodeTransport(self), config)
+        Client::new(NodeTransport { operator: self, is_polling }, config)
     }
 }
 
 /// Reaches nodes by id.
-pub struct NodeTransport<'a>(Operator<'a>);
+pub struct NodeTransport<'a> {
+    operator: Operator<'a>,
+    is_polling: bool,
+}
 
 impl NodeTransport<'_> {
     /// This node if it is a broker, otherwise an unfenced broker.
     async fn any_broker(&self) -> Result<BrokerId, ClientError> {
-        if self.0.admin.broker.config.process_roles.broker() {
-            return Ok(self.0.node_id());
+        if self.operator.admin.broker.config.process_roles.broker() {
+            return Ok(self.operator.node_id());
         }
         let unavailable = |reason: &str| ClientError::Connect {
             address: "a broker".to_owned(),
             source: io::Error::other(reason),
         };
-        let view = self.0.view().await.map_err(|_| unavailable("this node has no cluster metadata yet"))?;
+        let view =
+            self.operator.view().await.map_err(|_| unavailable("this node has no cluster metadata yet"))?;
         view.active().first().copied().ok_or_else(|| unavailable("all brokers are down"))
     }
 }
@@ -121,17 +134,23 @@ impl<'a> Transport for NodeTransport<'a> {
         let node = match target {
             Target::AnyBroker => self.any_broker().await?,
             // Every node forwards to the active controller.
-            Target::Controller => self.0.node_id(),
+            Target::Controller => self.operator.node_id(),
             Target::Broker(id) => BrokerId(id),
         };
         let is_forwarded = matches!(target, Target::Controller);
-        let stream = NodeStream { operator: self.0, node, is_forwarded, request: None };
+        let stream = NodeStream {
+            operator: self.operator,
+            is_polling: self.is_polling,
+            node,
+            is_forwarded,
+            request: None,
+        };
         let versions = VERSIONS.iter().map(|&(key, version)| (key as i16, version..=version)).collect();
         Ok(Some(Route { peer: stream.peer(), stream, versions }))
     }
 
     fn now(&self) -> Duration {
-        self.0.admin.broker.started.elapsed()
+        self.operator.admin.broker.started.elapsed()
     }
 
     async fn sleep(&self, duration: Duration) {
@@ -142,6 +161,7 @@ impl<'a> Transport for NodeTransport<'a> {
 /// Exchanges one request at a time with one node. A request is delivered when its response is awaited.
 pub struct NodeStream<'a> {
     operator: Operator<'a>,
+    is_polling: bool,
     node: BrokerId,
     /// Whether `node` forwards the requests to the active controller.
     is_forwarded: bool,
@@ -161,10 +181,13 @@ impl NodeStream<'_> {
         ClientError::Connection { address: self.peer(), source: io::Error::other(reason.into()) }
     }
 
-    async fn exchange(&self, request: Bytes) -> Result<Vec<Bytes>, String> {
+    /// `None` if the response to a long poll was dropped.
+    async fn exchange(&self, request: Bytes) -> Result<Option<(Vec<Bytes>, Share)>, String> {
         static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
         let Operator { admin, caller } = self.operator;
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
+        // A local leader returns recent batches, which its cache holds anyway.
+        let (is_charged, tenant) = (self.is_polling && !is_local, account::tenant().on_node(node.0));
         let session = caller.session.clone();
         let shard = match caller.port {
             Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shards()),
@@ -176,10 +199,16 @@ impl NodeStream<'_> {
                 if shard.net.get().is_none() {
                     return Err("this node is still starting".to_owned());
                 }
-                match is_local {
+                let segments = match is_local {
                     true => operator_links::answer_here(&shard, session, request).await,
                     false => peers::answer_there(&shard, node, &session, request).await,
-                }
+                }?;
+                let bytes = segments.iter().map(Bytes::len).sum();
+                let share = match is_charged && bytes > account::FREE_BYTES {
+                    true => FETCHES.try_take(tenant, bytes),
+                    false => Some(FETCHES.empty(tenant)),
+                };
+                Ok(share.map(|share| (segments, share)))
             }
         });
         response.await
@@ -200,7 +229,8 @@ impl Stream for NodeStream<'_> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
         let is_fetch = request.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
         match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
-            Ok(Ok(segments)) => {
+            Ok(Ok(None)) => Err(no_memory(Shortage::Exhausted(FETCHES.name))),
+            Ok(Ok(Some((segments, _share)))) => {
                 let bytes = limits::check_item(segments.iter().map(Bytes::len).sum()).map_err(no_memory)?;
                 // Readers fetch in a loop, and charge their batches themselves.
                 if !is_fetch && bytes > account::FREE_BYTES {

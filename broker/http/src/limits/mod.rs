@@ -36,8 +36,8 @@ pub(crate) static CONNECTIONS: [FairPool; 3] = [
 ];
 /// Health checks whose connection cannot be replaced. Further ones still get a response.
 pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
-/// The most bytes that the fetches in progress can return.
-pub(crate) static FETCHES: FairPool = FairPool::permits("fetches", MEMORY_BYTES_MIN / 4);
+/// The most bytes that the fetches in progress can return. They are divided among the leaders.
+pub(crate) static FETCHES: FairPool = FairPool::with_reserve("fetches", MEMORY_BYTES_MIN / 2);
 /// The proxy's long polls and event streams.
 pub(crate) static READERS: FairPool = FairPool::with_reserve("readers", 512);
 /// Checks of credentials. They share their threads with the logins of Kafka clients.
@@ -59,7 +59,7 @@ pub fn pools() -> impl Iterator<Item = &'static FairPool> {
 pub(crate) fn set_memory(node_bytes: u64) {
     heap::NODE_BYTES.store(node_bytes, std::sync::atomic::Ordering::Relaxed);
     MEMORY.set_capacity(usize::try_from(node_bytes / 4).unwrap_or(usize::MAX).max(MEMORY_BYTES_MIN));
-    FETCHES.set_capacity(item_bytes_max());
+    FETCHES.set_capacity(MEMORY.capacity() / 2);
 }
 
 /// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at once.

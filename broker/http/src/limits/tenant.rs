@@ -11,7 +11,7 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 /// A user or an address, and two levels of subdivision. Limits apply to the first level, and queues take turns on each level.
 ///
 /// The default is the node itself.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Tenant(pub(super) [u64; 3]);
 
 /// An IPv6 host chooses the last 64 bits of its address.
@@ -44,6 +44,11 @@ impl Tenant {
     /// An address, subdivided by the claimed user and then by credential, because clients behind a load balancer have one address.
     pub fn of_login(address: IpAddr, user: &str, credential: &[u8]) -> Tenant {
         Tenant([HASHER.hash_one(network(address)), HASHER.hash_one(user), HASHER.hash_one(credential)])
+    }
+
+    /// A node that is fetched from, subdivided by this tenant. An unresponsive node must not delay the reads from others.
+    pub fn on_node(self, node_id: i32) -> Tenant {
+        Tenant([HASHER.hash_one(node_id), self.0[0], self.0[1]])
     }
 
     pub(super) fn key(self) -> u64 {

@@ -195,16 +195,8 @@ impl Reader {
             }
         }
         let (context, name, mut fetched) = (self.context.clone(), Arc::clone(&self.topic.name), Vec::new());
-        let client = context.client();
         let fetches = by_leader.iter().map(|(leader, some)| {
-            kafka::fetch(
-                (context.operator(), &client),
-                *leader,
-                &name,
-                some,
-                READ_COMMITTED,
-                wait.as_millis() as i32,
-            )
+            kafka::fetch(context.operator(), *leader, &name, some, READ_COMMITTED, wait.as_millis() as i32)
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();
         let mut next = fetches.next().await;
@@ -257,6 +249,7 @@ impl Reader {
             }
             code => return Err(ClientError::Refused { what: String::new(), code, message: None }.into()),
         }
+        let decodes = self.query.flag("decode");
         let corrupt = |error: BatchError| Response::error(500, format!("{name}-{partition}: {error}"));
         for batch in iter_batches(&data.batches).tolerate_cut_tail() {
             let batch = batch.and_then(|batch| batch.checked()).map_err(corrupt)?;
@@ -283,13 +276,19 @@ impl Reader {
                 while let Some(record) = unread.next_if(|_| records.len() < room && bytes < PAGE_BYTES) {
                     records.push(record.inspect(|record| bytes += record.size).map_err(corrupt)?);
                 }
-                let decoded = match self.query.flag("decode") {
-                    true => {
-                        self.context.proxy.admin.schemas.decode(&self.context.caller, name, &records).await
+                let (schemas, mut decoded) = (&self.context.proxy.admin.schemas, Vec::new().into_iter());
+                for (index, record) in records.iter().enumerate() {
+                    if decodes && decoded.len() == 0 {
+                        if page.bytes >= PAGE_BYTES {
+                            page.is_behind = true;
+                            return Ok(());
+                        }
+                        decoded = schemas
+                            .decode_some(&self.context.caller, name, &records[index..])
+                            .await
+                            .into_iter();
                     }
-                    false => vec![[None, None]; records.len()],
-                };
-                for (record, decoded) in records.iter().zip(decoded) {
+                    let decoded = decoded.next().unwrap_or_default();
                     if let Err(shortage) =
                         limits::check_item(json_bytes(record, &decoded)).and_then(account::charge)
                     {

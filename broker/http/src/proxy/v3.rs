@@ -12,6 +12,7 @@ use schemas::{Format, Source};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::time::Instant;
 
 use super::context::{Context, SchemaChoice, base64, integer, parse_json};
 use super::producer::NewRecord;
@@ -147,14 +148,17 @@ impl Upload {
     }
 
     async fn read(&mut self) -> Result<Option<Vec<Vec<u8>>>, Response> {
-        let deadline = tokio::time::Instant::now() + IDLE_TIMEOUT;
+        let mut deadline = Instant::now() + IDLE_TIMEOUT;
         loop {
             let objects = self.splitter.take_complete();
             if !objects.is_empty() {
-                let bytes = objects.iter().map(|object| body::COPIES * object.len() + OBJECT_BYTES).sum();
-                account::reserve(bytes).await?;
-                self.buffered.resize(self.splitter.buffer.len())?;
+                let bytes: usize = objects.iter().map(Vec::len).sum();
+                account::adopt(self.buffered.split(bytes));
+                account::reserve((body::COPIES - 1) * bytes + OBJECT_BYTES * objects.len()).await?;
                 return Ok(Some(objects));
+            }
+            if self.splitter.depth > 0 {
+                deadline = deadline.min(Instant::now() + body::TIMEOUT);
             }
             if self.splitter.buffer.len() > body::BYTES_MAX {
                 return Err(body::too_large().into());

@@ -16,6 +16,7 @@ use crate::limits::{self, account};
 
 /// The inputs of one job, unless a single one is larger. It keeps ordinary jobs far from the workers' limits.
 const JOB_BYTES: usize = 256 << 10;
+const DECODED_AT_ONCE: usize = 512;
 
 /// A key or value that starts with a schema id.
 #[derive(Clone)]
@@ -177,8 +178,25 @@ impl SchemaStore {
         Ok(payloads.into_iter().map(|payload| Ok(SchemaId::frame(version.id, &payload?))).collect())
     }
 
-    /// Decodes the keys and values that have a schema id.
-    pub async fn decode(
+    /// Decodes the keys and values that have a schema id, for as many of the first records as fit into memory: at least one.
+    pub async fn decode_some(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        records: &[Record<'_>],
+    ) -> Vec<[Option<Decoded>; 2]> {
+        let is_too_large = |it: &Decoded| it.json.as_ref().is_err_and(|error| error.code == Code::TooLarge);
+        let mut count = records.len().min(DECODED_AT_ONCE);
+        loop {
+            let decoded = self.decode(caller, topic, &records[..count]).await;
+            if count <= 1 || !decoded.iter().flatten().flatten().any(is_too_large) {
+                return decoded;
+            }
+            count = count.div_ceil(8);
+        }
+    }
+
+    async fn decode(
         &self,
         caller: &Caller,
         topic: &str,

@@ -13,6 +13,8 @@ use socket2::{Domain, Socket, Type};
 use super::routes::{CONSOLE, PROXY, REGISTRY};
 use crate::client::Client;
 use crate::client_metrics::{gauge, new_push, send};
+use crate::harness::brokerctl::brokerctl;
+use crate::harness::cluster::RunningCluster;
 use crate::harness::service::{HTTP_PORTS, Service};
 use crate::harness::{DEADLINE, RunningBroker, sum_of, wait_until};
 
@@ -264,6 +266,43 @@ fn slow_readers_of_an_uncached_record_and_long_urls_stay_within_memory() {
     let _uploads: Vec<_> = (0..1000).map(|_| stalled(1, registry.address, &upload)).collect();
     wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") > 0.7);
     assert!(broker.peak_resident_bytes() <= MEMORY_BYTES / 10 * 11, "{}", broker.peak_resident_bytes());
+}
+
+#[test]
+fn long_polls_of_another_leader_stay_within_memory() {
+    let memory = format!("memory={MEMORY_BYTES}");
+    let cluster = RunningCluster::start(2, &[HTTP_PORTS[1], &memory]);
+    brokerctl(
+        cluster.node(1),
+        "topic create t --partitions 2 --replication-factor 1 --config max.message.bytes=6000000",
+        "",
+    );
+    let proxy = Service::of(cluster.node(1), "http_proxy");
+    wait_until(|| proxy.send("GET /v1/topics/t/records?from=latest").0 == 200);
+    let partition = usize::from(proxy.ok("GET /topics/t/partitions/0")["leader"] == 1);
+    let read = head("GET", &format!("/v1/topics/t/records?partition={partition}&wait=60"), 0);
+    let readers: Vec<_> = (0..100).map(|_| stalled(1, proxy.address, &read)).collect();
+    wait_until(|| pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "readers") * 512.0 >= 100.0);
+    let value = "x".repeat(5_000_000);
+    Service::of(cluster.node(2), "http_proxy")
+        .ok(&format!("POST /v1/topics/t/records?partition={partition} {value}"));
+    assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&200));
+    let peak = cluster.node(1).peak_resident_bytes();
+    assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
+}
+
+#[test]
+fn records_that_only_together_exceed_the_limit_are_all_decoded() {
+    let (_broker, [registry, proxy, console]) = start();
+    let schema =
+        json!({ "type": "record", "name": "R", "fields": [{ "name": "f".repeat(100_000), "type": "null" }] });
+    registry.ok(&format!("POST /subjects/secret-value/versions {}", json!({ "schema": schema.to_string() })));
+    let lines = "\0\0\0\0\x01\n".repeat(256);
+    proxy.with("Content-Type: application/x-ndjson").ok(&format!("POST /v1/topics/secret/records {lines}"));
+    let page = proxy.ok("GET /v1/topics/secret/records?decode");
+    let records = page["records"].as_array().unwrap();
+    assert!(!records.is_empty() && records.iter().all(|record| record["value_schema_id"] == 1));
+    console.expect(r#"GET /v1/topics/secret/records?oldest&text=fff&limit=1 => {"records":[{"offset":0}]}"#);
 }
 
 #[test]

@@ -13,6 +13,8 @@ use super::shown::{Form, Meaning, Shown};
 use broker_http::kafka::Operator;
 use broker_http::kafka::{self, Fetched, Payload, PayloadError};
 use broker_http::limits::{self, Shortage};
+use broker_http::schema_store::Decoded;
+use schemas::registry::Code;
 
 const DECODED_AT_ONCE: usize = 256;
 
@@ -70,7 +72,7 @@ pub struct Reader<'a> {
 impl Reader<'_> {
     /// Fetches from `leader` and searches the records. At least one partition advances unless all are at their end.
     pub async fn fetch(self, leader: i32, ranges: &[Wanted]) -> Result<Vec<Piece>, ClientError> {
-        let (client, mut pieces) = (self.operator.client(), Vec::new());
+        let mut pieces = Vec::new();
         let meanings = async |records: &[Record<'_>]| self.meanings(records).await;
         let search = Search { filter: self.filter, form: self.form, keep: self.keep, meanings };
         let mut positions: Vec<_> = ranges.iter().map(|range| (range.partition, range.from)).collect();
@@ -79,15 +81,9 @@ impl Reader<'_> {
             if positions.is_empty() {
                 break;
             }
-            for data in kafka::fetch(
-                (self.operator, &client),
-                leader,
-                self.topic,
-                &std::mem::take(&mut positions),
-                level,
-                0,
-            )
-            .await?
+            for data in
+                kafka::fetch(self.operator, leader, self.topic, &std::mem::take(&mut positions), level, 0)
+                    .await?
             {
                 let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
                     continue;
@@ -103,22 +99,29 @@ impl Reader<'_> {
         Ok(pieces)
     }
 
-    async fn meanings(self, records: &[Record<'_>]) -> Vec<[Meaning; 2]> {
+    /// For at least the first of `records`.
+    async fn meanings(self, records: &[Record<'_>]) -> Meanings {
         if self.topic == OFFSETS_TOPIC {
-            return records
-                .iter()
-                .map(|record| {
-                    group_records::decode(record).map(|json| Meaning { json, ..Meaning::default() })
-                })
-                .collect();
+            let meanings =
+                |record| group_records::decode(record).map(|json| Meaning { json, ..Meaning::default() });
+            return Ok(records.iter().map(meanings).collect());
         }
-        let decoded = self.operator.admin.schemas.decode(self.operator.caller, self.topic, records).await;
-        decoded
+        let decoded =
+            self.operator.admin.schemas.decode_some(self.operator.caller, self.topic, records).await;
+        // A search would silently miss a record that it has not decoded.
+        let is_overloaded =
+            |it: &Decoded| it.json.as_ref().is_err_and(|error| error.code == Code::Overloaded);
+        if decoded.iter().flatten().flatten().any(is_overloaded) {
+            return Err(Shortage::Exhausted("decoding"));
+        }
+        Ok(decoded
             .into_iter()
             .map(|parts| parts.map(|part| part.map(Meaning::from).unwrap_or_default()))
-            .collect()
+            .collect())
     }
 }
+
+type Meanings = Result<Vec<[Meaning; 2]>, Shortage>;
 
 /// Searches fetched batches. `meanings` decodes records.
 struct Search<'a, M> {
@@ -128,7 +131,7 @@ struct Search<'a, M> {
     meanings: M,
 }
 
-impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
+impl<M: AsyncFn(&[Record<'_>]) -> Meanings> Search<'_, M> {
     async fn piece(&self, mut data: Fetched, wanted: Wanted, is_stable: bool) -> Piece {
         let mut piece = Piece {
             partition: wanted.partition,
@@ -226,7 +229,12 @@ impl<M: AsyncFn(&[Record<'_>]) -> Vec<[Meaning; 2]>> Search<'_, M> {
             .peekable();
         while records.peek().is_some() {
             let some: Vec<Record<'_>> = records.by_ref().take(DECODED_AT_ONCE).collect::<Result<_, _>>()?;
-            for (record, meanings) in some.iter().zip((self.meanings)(&some).await) {
+            let mut known = Vec::new().into_iter();
+            for (index, record) in some.iter().enumerate() {
+                if known.len() == 0 {
+                    known = (self.meanings)(&some[index..]).await?.into_iter();
+                }
+                let meanings = known.next().unwrap_or_default();
                 piece.records_seen += 1;
                 let decoded = meanings.each_ref().map(|meaning| meaning.json.as_deref());
                 limits::check_item(self.filter.parsed_bytes(record, decoded))?;
@@ -272,7 +280,7 @@ mod tests {
             batches: batch.to_vec(),
             memory: limits::account::take(0).unwrap(),
         };
-        let meanings = async |_: &[Record<'_>]| vec![<[Meaning; 2]>::default()];
+        let meanings = async |_: &[Record<'_>]| Ok(vec![<[Meaning; 2]>::default()]);
         let search =
             Search { filter: &Filter::default(), form: Form::Short, keep: Keep::First(10), meanings };
         search.piece(data, Wanted { partition: 0, from: 0, until: 1 }, true).now_or_never().unwrap()
