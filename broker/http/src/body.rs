@@ -107,6 +107,9 @@ impl Body {
             }
             buffer.extend_from_slice(&chunk);
         }
+        if memory.amount() == 0 {
+            return account::charge(COPIES * buffer.len()).map(|()| buffer).map_err(no_memory);
+        }
         let held = memory.split(COPIES * buffer.len());
         let missing = COPIES * buffer.len() - held.amount();
         drop(memory);

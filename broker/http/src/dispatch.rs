@@ -46,7 +46,7 @@ fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
 pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
     let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
     let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
-    let charged = account::charge(head_bytes(&request)).map_err(Response::from);
+    let charged = account::begin(head_bytes(&request)).map_err(Response::from);
     let request = charged.and_then(|()| Request::new(request.map(Body::Incoming), peer, channel));
     let Reply { mut response, stream } = match request {
         Ok(request) => handler(request).await,
@@ -80,6 +80,8 @@ pub struct Job {
 /// Forwards a request to the thread that runs [`serve`]. Each connection has at most one in the queue.
 pub async fn forward(jobs: &mpsc::UnboundedSender<Job>, arrival: Arrival) -> Output {
     let (result, response) = oneshot::channel();
+    // The connection is not idle while its request waits in the queue.
+    let _ = account::begin(0);
     drop(jobs.send(Job { arrival, account: account::current(), result }));
     let (response, chunks) = response.await.expect("the thread runs as long as the process");
     (

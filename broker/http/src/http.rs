@@ -340,14 +340,14 @@ impl Response {
             StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
         headers.reserve(6);
-        let fixed = [
-            (header::CONTENT_TYPE, self.content_type),
-            (header::CACHE_CONTROL, "no-store"),
-            // No browser takes it for something else, or shows it to a foreign page.
-            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-            (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
-        ];
-        headers.extend(fixed.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+        // No browser takes it for something else, or shows it to a foreign page.
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+        headers.insert(
+            const { HeaderName::from_static("cross-origin-resource-policy") },
+            const { HeaderValue::from_static("same-origin") },
+        );
         // Said here, because an answer to HEAD has no body to count.
         if self.status != 304 {
             headers.insert(header::CONTENT_LENGTH, length.into());

@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::header;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -68,6 +68,7 @@ impl Listener {
     pub async fn accept_all(self: Rc<Self>, socket: TcpListener) {
         let (connections, mut rates) =
             (Connections::new(&CONNECTIONS[self.port as usize]), RecentMap::default());
+        spawn(Rc::clone(&connections).close_idle(self.idle_timeout()));
         loop {
             let Ok((stream, peer)) = socket.accept().await else {
                 tokio::time::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
@@ -88,17 +89,21 @@ impl Listener {
                 continue;
             }
             let listener = Rc::clone(&self);
-            spawn(connections.add(Tenant::of_address(peer.ip()), async move {
+            connections.spawn(Tenant::of_address(peer.ip()), async move {
                 let _admitted = admitted;
                 if let Err(error) = listener.serve(stream, peer).await {
                     broker_log::debug!(%peer, %error, "HTTP connection failed");
                 }
-            }));
+            });
             // The new connection must be read before a burst of others can evict it.
             if connections.is_full() {
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        if self.port == Port::Admin { TIMEOUT } else { KEEP_ALIVE }
     }
 
     /// Whether a new connection can stay. Only the admin port may use the reserved file descriptors.
@@ -141,9 +146,8 @@ impl Listener {
     }
 
     async fn serve(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
-        let idle_timeout = if self.port == Port::Admin { TIMEOUT } else { KEEP_ALIVE };
         // The kernel ends the connection of a client that does not take what is sent to it.
-        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(idle_timeout));
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(self.idle_timeout()));
         let _ = stream.set_nodelay(true);
         let (mut socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
         let service = service_fn(|request| {
@@ -157,7 +161,7 @@ impl Listener {
             })
         });
         let mut server = http1::Builder::new();
-        server.timer(TokioTimer::new()).header_read_timeout(idle_timeout).max_buf_size(HEAD_BYTES_MAX);
+        server.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX);
         // Otherwise hyper may copy a response, which would end its charge.
         server.writev(true);
         server.serve_connection(TokioIo::new(&mut socket), service).await.map_err(io::Error::other)?;

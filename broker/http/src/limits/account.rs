@@ -4,7 +4,7 @@
 //! they are sent. The node's own tasks have no account, and are not charged.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -25,10 +25,32 @@ struct State {
     memory: Share,
     /// The bytes of this step. `memory` covers them once they exceed [`FREE_BYTES`].
     owed: usize,
-    ticket: Option<Ticket>,
-    /// The ticket, also after the response has taken it.
-    issued: Weak<Share>,
+    ticket: Option<Share>,
+    /// The ticket, after a stream or a large response has taken it.
+    lent: Weak<Share>,
+    /// Whether a handler is running, with or without a ticket.
+    is_handling: bool,
     last_used: Instant,
+}
+
+impl State {
+    fn has_ticket(&self) -> bool {
+        self.ticket.is_some() || self.lent.strong_count() > 0
+    }
+
+    fn lend_ticket(&mut self) -> Option<Ticket> {
+        let own = self.ticket.take().map(Arc::new).inspect(|ticket| self.lent = Arc::downgrade(ticket));
+        own.or_else(|| self.lent.upgrade())
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), Shortage> {
+        let owed = self.owed + bytes;
+        if owed > FREE_BYTES {
+            self.memory.resize(owed)?;
+        }
+        self.owed = owed;
+        Ok(())
+    }
 }
 
 pub(crate) struct Account(Mutex<State>);
@@ -36,7 +58,14 @@ pub(crate) struct Account(Mutex<State>);
 impl Account {
     pub fn new(tenant: Tenant) -> Arc<Account> {
         let (memory, last_used) = (MEMORY.empty(tenant), Instant::now());
-        Arc::new(Account(Mutex::new(State { memory, owed: 0, ticket: None, issued: Weak::new(), last_used })))
+        Arc::new(Account(Mutex::new(State {
+            memory,
+            owed: 0,
+            ticket: None,
+            lent: Weak::new(),
+            is_handling: false,
+            last_used,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -51,7 +80,16 @@ impl Account {
     /// `None` while it has an admitted request, or a large response that is not sent yet.
     pub fn idle_since(&self) -> Option<Instant> {
         let state = self.lock();
-        (state.issued.strong_count() == 0).then_some(state.last_used)
+        (!state.has_ticket()).then_some(state.last_used)
+    }
+
+    /// How long it has been unused. A request in progress counts as use.
+    pub fn idle_time(&self, now: Instant) -> Duration {
+        let mut state = self.lock();
+        if state.is_handling || state.has_ticket() {
+            state.last_used = now;
+        }
+        now.saturating_duration_since(state.last_used)
     }
 }
 
@@ -76,8 +114,9 @@ pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Short
             memory.resize(state.memory.amount())?;
             state.memory = memory;
         }
-        let ticket = state.issued.upgrade().map_or_else(|| pool.take(tenant, 1).map(Arc::new), Ok)?;
-        (state.issued, state.ticket) = (Arc::downgrade(&ticket), Some(ticket));
+        if !state.has_ticket() {
+            state.ticket = Some(pool.take(tenant, 1)?);
+        }
         Ok(())
     });
     admitted.unwrap_or(Ok(()))
@@ -85,19 +124,21 @@ pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Short
 
 /// Keeps the connection open for a health check, if one of `pool` is free.
 pub(crate) fn protect(pool: &'static FairPool) {
-    with(|state| {
-        state.ticket = pool.try_take(state.memory.tenant(), 1).map(Arc::new);
-        state.issued = state.ticket.as_ref().map(Arc::downgrade).unwrap_or_default();
+    with(|state| state.ticket = pool.try_take(state.memory.tenant(), 1));
+}
+
+/// Begins a request, and charges its head.
+pub(crate) fn begin(head_bytes: usize) -> Result<(), Shortage> {
+    let charged = with(|state| {
+        state.is_handling = true;
+        state.charge(head_bytes)
     });
+    charged.unwrap_or(Ok(()))
 }
 
 /// Charges memory until the end of the step.
 pub fn charge(bytes: usize) -> Result<(), Shortage> {
-    let charged = with(|state| {
-        let owed = state.owed + bytes;
-        state.memory.resize(if owed > FREE_BYTES { owed } else { 0 }).map(|()| state.owed = owed)
-    });
-    charged.unwrap_or(Ok(())).inspect(|()| prepare(bytes))
+    with(|state| state.charge(bytes)).unwrap_or(Ok(())).inspect(|()| prepare(bytes))
 }
 
 /// Like [`charge`], but it waits.
@@ -151,7 +192,7 @@ fn prepare(bytes: usize) {
 
 /// The ticket of the current request, for a stream to keep.
 pub(crate) fn ticket() -> Option<Ticket> {
-    with(|state| state.ticket.take()).flatten()
+    with(State::lend_ticket).flatten()
 }
 
 struct Charged {
@@ -169,10 +210,13 @@ impl AsRef<[u8]> for Charged {
 /// Ends the step with its output.
 pub(crate) fn settle(bytes: Bytes) -> Result<Bytes, Shortage> {
     let ended = with(|state| {
-        (state.owed, state.last_used) = (0, Instant::now());
-        (state.memory.split(usize::MAX), state.ticket.take())
+        (state.owed, state.is_handling, state.last_used) = (0, false, Instant::now());
+        let memory = state.memory.split(usize::MAX);
+        let kept = (bytes.len() > FREE_BYTES).then(|| (memory, state.lend_ticket()));
+        state.ticket = None;
+        kept
     });
-    let Some((mut memory, ticket)) = ended.filter(|_| bytes.len() > FREE_BYTES) else { return Ok(bytes) };
+    let Some((mut memory, ticket)) = ended.flatten() else { return Ok(bytes) };
     memory.resize(bytes.len())?;
     Ok(Bytes::from_owner(Charged { bytes, _memory: memory, _ticket: ticket }))
 }

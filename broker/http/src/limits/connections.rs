@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use futures::future::{AbortHandle, Abortable};
+use futures::FutureExt;
+use tokio::task::AbortHandle;
 
 use super::account::Account;
 use super::{FairPool, Share, Shortage, Tenant};
@@ -56,20 +58,24 @@ impl Connections {
         victim.and_then(|(_, (_, id))| open.remove(&id)).inspect(|victim| victim.task.abort()).is_some()
     }
 
-    /// Runs `serve` with an account of its own, until it ends or is evicted.
-    pub fn add<F: Future<Output = ()>>(
-        self: &Rc<Self>,
-        address: Tenant,
-        serve: F,
-    ) -> impl Future<Output = ()> + use<F> {
-        let (id, account) = (self.next_id.replace(self.next_id.get() + 1), Account::new(address));
-        let (task, registration) = AbortHandle::new_pair();
-        let share = self.pool.try_take(address, 1).expect("the listener has made room");
-        self.open.borrow_mut().insert(id, Connection { share, account: Arc::clone(&account), task });
-        let connections = Rc::clone(self);
-        async move {
-            let _ = account.run(Abortable::new(serve, registration)).await;
-            connections.open.borrow_mut().remove(&id);
+    /// Closes the connections that stay idle for `timeout`. One sweep costs less than a timer for each request.
+    pub async fn close_idle(self: Rc<Self>, timeout: Duration) {
+        loop {
+            tokio::time::sleep(timeout / 3).await;
+            let (mut open, now) = (self.open.borrow_mut(), Instant::now());
+            open.extract_if(.., |_, it| it.account.idle_time(now) >= timeout)
+                .for_each(|(_, it)| it.task.abort());
         }
+    }
+
+    /// Spawns `serve` with an account of its own. It runs until it ends or is evicted.
+    pub fn spawn(self: &Rc<Self>, address: Tenant, serve: impl Future<Output = ()> + 'static) {
+        let (id, account) = (self.next_id.replace(self.next_id.get() + 1), Account::new(address));
+        let (connections, serve) = (Rc::clone(self), Arc::clone(&account).run(serve));
+        let task = tokio::task::spawn_local(
+            serve.map(move |()| drop(connections.open.borrow_mut().remove(&id))).boxed_local(),
+        );
+        let share = self.pool.try_take(address, 1).expect("the listener has made room");
+        self.open.borrow_mut().insert(id, Connection { share, account, task: task.abort_handle() });
     }
 }

@@ -1,9 +1,10 @@
 //! The parties among which a resource is divided.
 
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use ahash::RandomState;
 use coord::security::Principal;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);

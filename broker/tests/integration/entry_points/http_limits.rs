@@ -345,6 +345,17 @@ fn idle_connections_give_way_to_new_ones() {
 }
 
 #[test]
+fn an_unfinished_head_times_out_but_a_request_in_progress_does_not() {
+    let (_broker, [_, _, console]) = start();
+    let body = r#"{"name":"t"}"#;
+    let mut upload = stalled(1, console.address, &head("POST", "/v1/topics", body.len()));
+    let mut idle = stalled(1, console.address, "G");
+    assert_eq!(idle.read(&mut [0]).unwrap(), 0);
+    upload.write_all(body.as_bytes()).unwrap();
+    assert_eq!(status(&upload), 201);
+}
+
+#[test]
 fn stalled_requests_leave_room_for_probes_and_other_addresses() {
     let (broker, [_, proxy, console]) = start();
     let uploads: Vec<_> =
