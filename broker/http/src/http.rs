@@ -95,7 +95,7 @@ pub struct Request {
     /// GET, POST …; GET for HEAD, too.
     pub method: Method,
     /// The parts of the path between slashes, decoded.
-    pub path: Vec<String>,
+    pub path: std::rc::Rc<[String]>,
     /// After the question mark.
     pub query: Query,
     /// The head.
@@ -135,7 +135,7 @@ impl Request {
         Ok(Request {
             audit: Default::default(),
             method: if head.method == Method::HEAD { Method::GET } else { head.method },
-            path,
+            path: path.into(),
             query: Query::parse(query),
             headers: head.headers,
             peer,

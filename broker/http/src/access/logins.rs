@@ -185,7 +185,7 @@ impl Logins {
         }
         let (user, address) =
             (if let Proof::Password(user, _) = &proof { user } else { "" }, request.peer.ip());
-        let permit = LOGINS.wait(Tenant::of_login(address, user, &key), 1).await?;
+        let permit = Box::pin(LOGINS.wait(Tenant::of_login(address, user, &key), 1)).await?;
         // The shard holds the permit, because the check continues if the client disconnects.
         let checked = self.shards.call(CONTROLLER_SHARD, move |shard| {
             authenticate(shard, proof, address).inspect(|_| drop(permit))

@@ -1,5 +1,6 @@
 //! `POST /v1/topics/TOPIC/records`: the body is a value, or one value per line.
 
+use kafka_client::Appended;
 use protocol::records::Part;
 use schemas::registry::Selector;
 use serde_json::{Value, json};
@@ -45,16 +46,17 @@ pub async fn produce(context: &Context, request: &mut Request, name: &str) -> Re
                     Response::error(400, format!("{parameter} must be latest or a schema id"))
                 })?),
             };
-        context
-            .encode(
-                &*context.schema(&part.subject(name), choice).await?,
-                Operation::Encode(message.map(str::to_owned)),
-                part,
-                &mut records,
-            )
+        // Boxed, so that a request without a schema does not allocate their state.
+        let version = Box::pin(context.schema(&part.subject(name), choice)).await?;
+        Box::pin(context.encode(&version, Operation::Encode(message.map(str::to_owned)), part, &mut records))
             .await?;
     }
     let deliveries = context.send(&topic, records).await?;
+    // The common case needs no JSON tree.
+    if let ([Ok((partition, Appended { offset: Some(offset), .. }))], false) = (&deliveries[..], has_lines) {
+        let body = format!("{{\"offset\":{offset},\"partition\":{partition}}}\n");
+        return Ok(Response::new(200, "application/json", body));
+    }
     let failure = deliveries.iter().find_map(|delivery| delivery.as_ref().err());
     let mut json = if has_lines {
         json!({ "records": deliveries.iter().map(describe).collect::<Value>() })

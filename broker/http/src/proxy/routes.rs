@@ -15,7 +15,8 @@ use crate::http::{Reply, Request, Response};
 pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
     let (admin, path) = (proxy.admin, request.path.clone());
     let (path, wants_events) = (Request::segments(&path), plain_consume::wants_events(&request));
-    let last_event_id = plain_consume::last_event_id(&request).map(str::to_owned);
+    let last_event_id =
+        wants_events.then(|| plain_consume::last_event_id(&request).map(str::to_owned)).flatten();
     // Confluent Server has this prefix.
     let path = path.strip_prefix(&["kafka"]).unwrap_or(&path);
     let Reply { response, stream } = match guard::admit(admin, &request, Port::Proxy).await {

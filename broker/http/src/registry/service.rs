@@ -38,15 +38,12 @@ pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
 }
 
 async fn answer_as(admin: &Admin, caller: &Caller, request: &mut Request) -> Reply {
-    let is_change = request.method != hyper::Method::GET
-        && routes::is_change(&request.method, &Request::segments(&request.path));
-    let log = is_change.then(|| caller.log_change(request));
-    let owned_path = std::mem::take(&mut request.path);
-    let path = Request::segments(&owned_path);
+    let path = request.path.clone();
+    let path = Request::segments(&path);
+    let log = routes::is_change(&request.method, &path).then(|| caller.log_change(request));
     let handler =
         routes::route(admin, caller, request, &path).map(|outcome| outcome.unwrap_or_else(Reply::from));
     let Reply { response, stream } = admin.throttles.run(caller, handler.boxed_local()).await;
-    request.path = owned_path;
     if let Some(log) = log {
         log.finish(&response);
     }
