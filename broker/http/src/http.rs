@@ -121,9 +121,8 @@ impl Request {
     ) -> Result<Request, Response> {
         let (head, body) = request.into_parts();
         let query = head.uri.query().unwrap_or_default();
-        if head.uri.path().matches('/').count() > PATH_SEGMENTS_MAX
-            || query.matches('&').count() >= PARAMETERS_MAX
-        {
+        let count = |text: &str, separator: u8| text.bytes().filter(|byte| *byte == separator).count();
+        if count(head.uri.path(), b'/') > PATH_SEGMENTS_MAX || count(query, b'&') >= PARAMETERS_MAX {
             let limits = format!("{PATH_SEGMENTS_MAX} path segments or {PARAMETERS_MAX} query parameters");
             return Err(Response::error(414, format!("the URL exceeds the limit of {limits}")));
         }

@@ -187,9 +187,9 @@ impl Logins {
             (if let Proof::Password(user, _) = &proof { user } else { "" }, request.peer.ip());
         let permit = Box::pin(LOGINS.wait(Tenant::of_login(address, user, &key), 1)).await?;
         // The shard holds the permit, because the check continues if the client disconnects.
-        let checked = self.shards.call(CONTROLLER_SHARD, move |shard| {
+        let checked = Box::pin(self.shards.call(CONTROLLER_SHARD, move |shard| {
             authenticate(shard, proof, address).inspect(|_| drop(permit))
-        });
+        }));
         let Verified { principal, expires_ms, policy: current } =
             checked.await.ok_or_else(|| unauthorized("authentication failed: invalid credentials"))?;
         *policy = current;

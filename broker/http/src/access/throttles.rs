@@ -83,10 +83,14 @@ impl Throttles {
     }
 
     /// Runs a handler when its caller is no longer throttled, and charges its time to `request_percentage`.
-    pub async fn run(&self, caller: &Caller, mut handler: LocalBoxFuture<'_, Reply>) -> Reply {
+    pub async fn run(&self, caller: &Caller, handler: LocalBoxFuture<'_, Reply>) -> Reply {
         if key(caller).is_none() {
             return handler.await;
         }
+        Box::pin(self.run_with_quotas(caller, handler)).await
+    }
+
+    async fn run_with_quotas(&self, caller: &Caller, mut handler: LocalBoxFuture<'_, Reply>) -> Reply {
         let arrived = Instant::now();
         while let Some(wait) = self.remaining(caller) {
             if arrived.elapsed() + wait > THROTTLE_WAIT_MAX {

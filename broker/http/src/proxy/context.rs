@@ -122,13 +122,14 @@ impl Context {
         if coord::names::is_internal(name) {
             return Err(Response::error(403, format!("cannot produce to internal topic '{name}'")));
         }
-        if self.proxy.admin.topic(name).await.is_none() {
-            let created = Box::pin(self.client().topic(name, true)).await;
-            if let Some(error) = created.err().filter(|error| error.is_retriable())
-                && self.proxy.admin.topic(name).await.is_none()
-            {
-                return Err(error.into());
-            }
+        if let Some(topic) = self.proxy.admin.topic(name).await {
+            return Ok(topic);
+        }
+        let created = Box::pin(async { self.client().topic(name, true).await }).await;
+        if let Some(error) = created.err().filter(|error| error.is_retriable())
+            && self.proxy.admin.topic(name).await.is_none()
+        {
+            return Err(error.into());
         }
         self.topic(Operation::Write, name).await
     }

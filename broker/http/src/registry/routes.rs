@@ -56,7 +56,7 @@ pub async fn route(
     let json = match (request.method.as_str(), path) {
         ("GET" | "POST", []) => json!({}),
         ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
-        ("GET", ["v1", "metadata", "id"]) => identity(admin).await,
+        ("GET", ["v1", "metadata", "id"]) => Box::pin(identity(admin)).await,
         ("GET", ["schemas", kind @ ("ids" | "guids"), id, rest @ ..]) => {
             let parsed = if *kind == "ids" {
                 id.parse().ok().map(SchemaId::Number)
@@ -70,13 +70,14 @@ pub async fn route(
                         Response::new(200, "application/json", call.find(id).await?.to_text() + "\n").into()
                     );
                 }
-                [] | ["schema"] => call.by_id(id).await?,
-                [list @ ("subjects" | "versions" | "ids")] => call.uses_of(id, list).await?,
+                [] | ["schema"] => Box::pin(call.by_id(id)).await?,
+                [list @ ("subjects" | "versions" | "ids")] => Box::pin(call.uses_of(id, list)).await?,
                 _ => return Err(not_found()),
             }
         }
+        // Boxed, so that a lookup by id does not allocate the state of the other routes.
         ("GET", ["schemas"]) => {
-            admin.schemas.sync(Freshness::Current).await?;
+            Box::pin(admin.schemas.sync(Freshness::Current)).await?;
             return call.list_schemas(super::strict_clients::is_strict(request));
         }
         (
@@ -84,11 +85,11 @@ pub async fn route(
             ["schemas" | "subjects" | "contexts" | "compatibility" | "config" | "mode", ..]
             | ["v1", "import"],
         ) => {
-            admin.schemas.sync_or(&|| method == "GET" && is_known_version(call, path)).await?;
+            Box::pin(admin.schemas.sync_or(&|| method == "GET" && is_known_version(call, path))).await?;
             let mut body = Value::Null;
             if matches!(method, "POST" | "PUT") {
                 authorize(call, method, path)?;
-                body = read_body(&mut request.body).await?;
+                body = Box::pin(read_body(&mut request.body)).await?;
             }
             if method == "PUT" {
                 request.note_object(&body);

@@ -86,11 +86,11 @@ impl SchemaStore {
         if let Some(version) = meant() {
             return Ok(version);
         }
-        self.sync_or(&|| meant().is_some()).await?;
+        Box::pin(self.sync_or(&|| meant().is_some())).await?;
         if let Ok(version) = self.readable(caller, id, subject) {
             return Ok(version);
         }
-        self.sync(Freshness::Proven).await?;
+        Box::pin(self.sync(Freshness::Proven)).await?;
         let found = self.readable(caller, id, subject);
         if found.as_ref().is_err_and(|error| error.code == Code::Forbidden) {
             caller.log_denial(&format!("schema {id}"));
