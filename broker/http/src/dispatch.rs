@@ -46,6 +46,7 @@ fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
 pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }: Arrival) -> Output {
     let is_coded = port == Port::Registry || port == Port::Proxy && !request.uri().path().starts_with("/v1/");
     let refuse = |refusal: Response| if is_coded { refusal.into_coded() } else { refusal };
+    let is_head = request.method() == hyper::Method::HEAD;
     let charged = account::begin(head_bytes(&request)).map_err(Response::from);
     let request = charged.and_then(|()| Request::new(request.map(Body::Incoming), peer, channel));
     let Reply { mut response, stream } = match request {
@@ -53,12 +54,7 @@ pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }:
         Err(refusal) => refuse(refusal).into(),
     };
     if let Some(stream) = stream {
-        let ticket = account::ticket();
-        let chunks = stream.map(move |chunk| {
-            let _in_progress = &ticket;
-            account::settle(chunk)
-        });
-        return (response, Some(chunks.boxed_local()));
+        return (response, Some(charge_chunks(stream, is_head)));
     }
     match account::settle(response.body) {
         Ok(body) => response.body = body,
@@ -68,6 +64,21 @@ pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }:
         response = response.with(header::RETRY_AFTER, "1");
     }
     (response, None)
+}
+
+/// Ends a step of the account with each chunk. The request also ends if there is none.
+fn charge_chunks(chunks: LocalBoxStream<'static, Bytes>, is_head: bool) -> LocalBoxStream<'static, Chunk> {
+    // hyper does not poll the body of a response to HEAD.
+    if is_head {
+        drop(account::settle(Bytes::new()));
+        return stream::empty().boxed_local();
+    }
+    let ticket = account::ticket();
+    let charged = chunks.chain(stream::iter([Bytes::new()])).map(move |chunk| {
+        let _in_progress = &ticket;
+        account::settle(chunk)
+    });
+    charged.boxed_local()
 }
 
 /// A request for another thread.
@@ -109,5 +120,27 @@ pub async fn serve(handler: Handler, mut jobs: mpsc::UnboundedReceiver<Job>) {
                 slot.send(chunk);
             }
         }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::limits::Tenant;
+
+    #[test]
+    fn a_connection_is_idle_after_a_stream_that_sent_nothing() {
+        for (is_head, pieces) in [(true, vec![Bytes::from("unsent")]), (false, Vec::new())] {
+            let account = Account::new(Tenant::default());
+            futures::executor::block_on(Arc::clone(&account).run(async {
+                account::begin(0).unwrap();
+                let chunks = charge_chunks(stream::iter(pieces).boxed_local(), is_head);
+                chunks.take(if is_head { 0 } else { usize::MAX }).count().await;
+            }));
+            let hour = Duration::from_secs(3600);
+            assert!(account.idle_time(Instant::now() + hour) >= hour, "HEAD: {is_head}");
+        }
     }
 }

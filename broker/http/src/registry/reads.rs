@@ -112,6 +112,7 @@ impl Call<'_> {
                 versions.retain(|it| state.versions_of(&it.subject, Deleted::Hidden).next().is_none())
             });
         }
+        // `page` would do this too, but only after a name is copied for each version.
         versions.dedup_by(|a, b| a.subject == b.subject);
         self.page(versions.iter().map(|version| json!(*version.subject)).collect())
     }
