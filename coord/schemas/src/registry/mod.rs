@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `error`, [`subject`], `settings`, `schema` | error codes; names and contexts; configs and modes; a stored schema |
 //! | `record`, `plain` | the log's format, which is Confluent's; its fast path |
-//! | `state`, `queries`, `spellings` | replay; lookups; the search for other spellings of a schema |
+//! | `state`, `ids`, `queries`, `spellings` | replay; the index by id; lookups; the search for other spellings of a schema |
 //! | `changes`, `transfer` | the rules for changes; import and export |
 //! | `replica` | a copy of the state that follows the log |
 
 mod changes;
 mod error;
+mod ids;
 mod merge;
 mod plain;
 mod queries;

@@ -12,6 +12,19 @@ use crate::source::Format;
 
 const TEXT_START: &str = r#","schema":""#;
 
+/// For each byte, how many backslashes precede it in a JSON string, and which character follows them. A table needs no branches.
+static ESCAPES: [(u8, u8); 256] = {
+    let (mut table, mut byte) = ([(0, 0); 256], 0);
+    while byte < table.len() {
+        table[byte] = match byte as u8 {
+            b'\n' => (1, b'n'),
+            other => (matches!(other, b'"' | b'\\') as u8, other),
+        };
+        byte += 1;
+    }
+    table
+};
+
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Plain<'a> {
@@ -33,17 +46,21 @@ impl Version {
         if !schema.metadata.is_null() || !schema.rule_set.is_null() {
             return self.to_json().to_string();
         }
-        let plain = Plain {
+        let mut plain = Plain {
             deleted: self.is_deleted,
             guid: self.guid.hyphenated().encode_lower(&mut buffer),
             id: self.id,
             references: Cow::Borrowed(&schema.references),
-            schema: Cow::Borrowed(&schema.text),
+            schema: Cow::Borrowed(""),
             schema_type: schema.format,
             subject: &self.subject,
             version: self.number,
         };
-        serde_json::to_string(&plain).expect("it has no maps")
+        let to_string = |plain: &Plain<'_>| serde_json::to_string(plain).expect("it has no maps");
+        put_text(&to_string(&plain), &schema.text).unwrap_or_else(|| {
+            plain.schema = Cow::Borrowed(&schema.text);
+            to_string(&plain)
+        })
     }
 
     /// `None` if it takes [`Version::from_json`].
@@ -70,15 +87,38 @@ impl Version {
     }
 }
 
+/// Splits the JSON before the first character of the schema's text. `None` after references, where the key might be that of a reference.
+fn split_at_text(json: &str) -> Option<(&str, &str)> {
+    let start = json.as_bytes().windows(TEXT_START.len()).position(|bytes| bytes == TEXT_START.as_bytes())?;
+    Some(json.split_at(start + TEXT_START.len())).filter(|(head, _)| !head.contains('['))
+}
+
+/// The inverse of [`take_text`].
+fn put_text(json: &str, text: &str) -> Option<String> {
+    let (head, tail) = split_at_text(json)?;
+    if text.bytes().fold(false, |found, byte| found | (byte < 0x20 && byte != b'\n')) {
+        return None;
+    }
+    // A response ends with a newline.
+    let mut output = Vec::with_capacity(json.len() + 2 * text.len() + 1);
+    output.extend_from_slice(head.as_bytes());
+    output.resize(head.len() + 2 * text.len(), b'\\');
+    let mut length = head.len();
+    for byte in text.bytes() {
+        let (backslashes, character) = ESCAPES[usize::from(byte)];
+        length += usize::from(backslashes) + 1;
+        output[length - 1] = character;
+    }
+    output.truncate(length);
+    output.extend_from_slice(tail.as_bytes());
+    String::from_utf8(output).ok()
+}
+
 /// The schema's text, and the JSON with an empty one. `None` after references, or if the text has an uncommon escape.
 ///
 /// A schema is mostly quotes, and serde_json is optimized for long runs between escapes: it takes several times as long.
 fn take_text(json: &str) -> Option<(String, String)> {
-    let (head, tail) = json.split_at(json.find(TEXT_START)? + TEXT_START.len());
-    // Behind a bracket, the key might be that of a reference.
-    if head.contains('[') {
-        return None;
-    }
+    let (head, tail) = split_at_text(json)?;
     let (mut bytes, mut text, mut length) = (tail.bytes(), vec![0; tail.len()], 0);
     loop {
         text[length] = match bytes.next()? {
@@ -95,4 +135,30 @@ fn take_text(json: &str) -> Option<(String, String)> {
     }
     let text = std::str::from_utf8(&text[..length]).ok()?.to_owned();
     Some((text, [head, "\"", &tail[tail.len() - bytes.len()..]].concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(61), ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_text_of_a_version_equals_its_json(text in r#"[a"\\\n\[é🙂\x7f]{0,20}[\x00-\x1f]?"#, subject in r#"[a"\[]{1,3}"#) {
+            let version = Version {
+                subject: subject.into(),
+                number: 1,
+                id: 2,
+                guid: uuid::Uuid::max(),
+                schema: Schema { text, ..Schema::default() },
+                is_deleted: false,
+                fingerprint: OnceLock::new(),
+            };
+            prop_assert_eq!(version.to_text(), version.to_json().to_string());
+        }
+    }
 }

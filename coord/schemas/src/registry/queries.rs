@@ -115,7 +115,7 @@ impl State {
 
     /// The versions with an id in a context.
     pub fn with_id<'a>(&'a self, context: &'a str, id: i32) -> impl Iterator<Item = &'a Arc<Version>> {
-        Self::indexed(&self.ids, id).filter(move |version| version.context() == context)
+        self.ids.get(id).filter(move |version| version.context() == context)
     }
 
     /// The context in which a client that names `subject` means an id. A subject that the default context lacks is tried in the others.
@@ -128,7 +128,8 @@ impl State {
         {
             return "";
         }
-        Self::indexed(&self.ids, id)
+        self.ids
+            .get(id)
             .find(|version| split(&version.subject).1 == name)
             .map_or("", |version| version.context())
     }

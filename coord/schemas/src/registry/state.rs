@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 
+use super::ids::Ids;
 use super::record::Record;
 use super::schema::{Version, memory_bytes};
 use super::settings::{Config, Mode};
@@ -20,7 +21,7 @@ const SCOPE_BYTES: usize = 200;
 #[derive(Debug, Default)]
 pub struct State {
     pub(super) versions: BTreeMap<Key, Arc<Version>>,
-    pub(super) ids: Index<i32>,
+    pub(super) ids: Ids,
     pub(super) guids: Index<u128>,
     /// By [sketch](super::spellings) and id, once it has been needed.
     pub(super) sketches: OnceLock<Index<(u64, i32)>>,
@@ -117,7 +118,7 @@ impl State {
         self.memory_bytes += version.memory_bytes();
         self.raise_max_id(version.context(), version.id);
         self.contexts.insert(version.context().to_owned());
-        self.ids.insert((version.id, key.clone()), Arc::clone(&version));
+        self.ids.insert(Arc::clone(&version));
         for (subject, number) in version.targets() {
             self.referrers.insert(((subject.into(), number), key.clone()), Arc::clone(&version));
         }
@@ -134,7 +135,7 @@ impl State {
     }
 
     fn unindex(&mut self, key: &Key, version: &Version) {
-        self.ids.remove(&(version.id, key.clone()));
+        self.ids.remove(version);
         if let Some(sketches) = self.sketches.get_mut() {
             sketches.remove(&(version.sketch_and_id(), key.clone()));
         }
