@@ -99,17 +99,21 @@ fn put_text(json: &str, text: &str) -> Option<String> {
     if text.bytes().fold(false, |found, byte| found | (byte < 0x20 && byte != b'\n')) {
         return None;
     }
+    // Counters of one byte let the compiler use wide vectors.
+    let count =
+        |chunk: &[u8]| chunk.iter().map(|byte| u8::from(matches!(byte, b'"' | b'\\' | b'\n'))).sum::<u8>();
+    let text_end =
+        head.len() + text.len() + text.as_bytes().chunks(128).map(count).map(usize::from).sum::<usize>();
     // A response ends with a newline.
-    let mut output = Vec::with_capacity(json.len() + 2 * text.len() + 1);
+    let mut output = Vec::with_capacity(text_end + tail.len() + 1);
     output.extend_from_slice(head.as_bytes());
-    output.resize(head.len() + 2 * text.len(), b'\\');
+    output.resize(text_end, b'\\');
     let mut length = head.len();
     for byte in text.bytes() {
         let (backslashes, character) = ESCAPES[usize::from(byte)];
         length += usize::from(backslashes) + 1;
         output[length - 1] = character;
     }
-    output.truncate(length);
     output.extend_from_slice(tail.as_bytes());
     String::from_utf8(output).ok()
 }
