@@ -73,7 +73,8 @@ async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
             shard.image().topic(&name).map_or(0, |topic| shard.log_config(&topic.configs).max_message_bytes),
         )
     });
-    (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max())
+    // A larger share would have to wait until no other fetch is in progress.
+    (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max() / 2)
 }
 
 /// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
