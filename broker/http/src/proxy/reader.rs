@@ -278,11 +278,11 @@ impl Reader {
                 }
                 let (schemas, mut decoded) = (&self.context.proxy.admin.schemas, Vec::new().into_iter());
                 for (index, record) in records.iter().enumerate() {
+                    if decodes && page.bytes >= PAGE_BYTES {
+                        page.is_behind = true;
+                        return Ok(());
+                    }
                     if decodes && decoded.len() == 0 {
-                        if page.bytes >= PAGE_BYTES {
-                            page.is_behind = true;
-                            return Ok(());
-                        }
                         decoded = schemas
                             .decode_some(&self.context.caller, name, &records[index..])
                             .await

@@ -10,6 +10,7 @@ use schemas::registry::{Code, Error};
 use schemas::{Invalid, Source};
 
 use super::job::{self, CPU_TIME_MAX, MEMORY_BYTES_MAX, Operation, Output};
+use super::worker::OUTPUT_BYTES_MAX;
 use crate::limits::{self, FairPool, Shortage, account};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,7 +77,7 @@ impl Pool {
         self.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
     }
 
-    /// One output for each input. The outer error is transient.
+    /// One output for each input. The outer error is transient, or says that the inputs are too large for one job.
     pub async fn run(
         &self,
         operation: &Operation,
@@ -90,21 +91,25 @@ impl Pool {
         let memory =
             (bytes > account::FREE_BYTES).then(|| account::take(bytes.min(2 * limits::item_bytes_max())));
         let permit = (memory.transpose()?, self.running.wait(account::tenant(), 1).await?);
-        let pool = self.clone();
+        let (pool, is_decode) = (self.clone(), matches!(operation, Operation::Decode));
         let finished = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            pool.run_blocking(&request)
+            pool.run_blocking(&request, is_decode)
         });
         finished.await.map_err(failed)?
     }
 
-    fn run_blocking(&self, request: &[Vec<u8>]) -> Result<Vec<Output>, Error> {
-        let mut idle = self.idle().pop();
+    fn run_blocking(&self, request: &[Vec<u8>], is_decode: bool) -> Result<Vec<Output>, Error> {
+        let (mut idle, inputs) = (self.idle().pop(), request.len() - 2);
         loop {
             let is_new = idle.is_none();
             let mut worker = idle.take().map_or_else(Worker::start, Ok).map_err(failed)?;
             if let Ok(parts) = worker.exchange(request) {
                 self.idle().push(worker);
+                if parts.len() < inputs {
+                    return Err(Code::TooLarge
+                        .because(format!("The records together exceed {OUTPUT_BYTES_MAX} bytes")));
+                }
                 return Ok(parts.into_iter().map(job::unpack).collect());
             }
             let status = worker.process.wait().map_err(failed)?;
@@ -112,6 +117,10 @@ impl Pool {
                 Some(libc::SIGPROF) => format!("it takes more than {} s of CPU time", CPU_TIME_MAX.as_secs()),
                 // Earlier jobs may have used up its memory.
                 _ if !is_new => continue,
+                // The caller retries with fewer records, so that one of them does not spoil the others.
+                Some(libc::SIGABRT | libc::SIGSEGV) if is_decode && inputs > 1 => {
+                    return Err(Code::TooLarge.because("The records together need too much memory"));
+                }
                 Some(libc::SIGABRT | libc::SIGSEGV) => {
                     format!(
                         "it is malformed, too deeply nested, or needs more than {} MiB of memory",
@@ -120,7 +129,7 @@ impl Pool {
                 }
                 _ => return Err(failed(status)),
             };
-            return Ok(vec![Err(Invalid::new(cause)); request.len() - 2]);
+            return Ok(vec![Err(Invalid::new(cause)); inputs]);
         }
     }
 }

@@ -12,7 +12,7 @@ use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Ou
 /// Bytes of sources. A parsed schema takes many times that.
 const CACHE_BYTES: usize = 1 << 20;
 const CACHE_ENTRY_BYTES: usize = 8 << 10;
-const OUTPUT_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
+pub(super) const OUTPUT_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
 
 #[derive(Default)]
 struct Cache {
@@ -35,7 +35,7 @@ impl Cache {
     }
 }
 
-/// Serves the jobs on standard input until it is closed.
+/// Serves the jobs on standard input until it is closed. A job's outputs end early once they exceed their limit.
 pub fn run_schema_worker() -> io::Result<()> {
     confine();
     let (mut input, mut cache) = (io::stdin().lock(), Cache::default());
@@ -43,12 +43,11 @@ pub fn run_schema_worker() -> io::Result<()> {
         limit_cpu_time();
         let (operation, schema) = (serde_json::from_slice(operation)?, cache.get(source));
         let mut total_bytes = 0;
-        let outputs = inputs.iter().map(|input| {
-            if total_bytes > OUTPUT_BYTES_MAX {
-                return Err(Invalid::new(format!("the records together exceed {OUTPUT_BYTES_MAX} bytes")));
-            }
-            perform(&operation, &*schema.clone()?, input, &mut cache)
-                .inspect(|output| total_bytes += output.len())
+        let outputs = inputs.iter().map_while(|input| {
+            (total_bytes <= OUTPUT_BYTES_MAX).then(|| {
+                perform(&operation, &*schema.clone()?, input, &mut cache)
+                    .inspect(|output| total_bytes += output.len())
+            })
         });
         job::send(&mut io::stdout().lock(), &outputs.map(job::pack).collect::<Vec<_>>())?;
     }

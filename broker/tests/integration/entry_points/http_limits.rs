@@ -306,6 +306,23 @@ fn records_that_only_together_exceed_the_limit_are_all_decoded() {
 }
 
 #[test]
+fn records_that_only_together_exceed_a_workers_output_are_all_decoded() {
+    let broker = RunningBroker::start(&["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set=memory=1G"]);
+    let [registry, proxy, console] =
+        ["schema_registry", "http_proxy", "admin"].map(|port| Service::of(&broker, port));
+    Client::new(&broker).create_topic(7, "t", 1, &[]);
+    let fields =
+        json!([{ "name": "f".repeat(200_000), "type": "null" }, { "name": "last", "type": "boolean" }]);
+    let schema = json!({ "type": "record", "name": "R", "fields": fields });
+    registry.ok(&format!("POST /subjects/t-value/versions {}", json!({ "schema": schema.to_string() })));
+    let lines = "\0\0\0\0\x01\0\n".repeat(199) + "\0\0\0\0\x01\x01\n";
+    proxy.with("Content-Type: application/x-ndjson").ok(&format!("POST /v1/topics/t/records {lines}"));
+    let page = proxy.ok("GET /v1/topics/t/records?decode");
+    assert_eq!(page["records"].as_array().unwrap().len(), 6, "a page ends after 1 MiB");
+    console.expect(r#"GET /v1/topics/t/records?oldest&text=true => {"records":[{"offset":199}]}"#);
+}
+
+#[test]
 fn ordinary_heavy_requests_succeed_beside_stalled_uploads() {
     let (broker, [_, proxy, console]) = start();
     let upload = head("POST", "/v1/topics/secret/records", BODY_BYTES_MAX) + &"x".repeat(10_000);
