@@ -1,6 +1,7 @@
 //! An in-memory broker for client tests, with one thread per connection and injectable faults.
 
 mod configs;
+mod group;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,6 +9,7 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::client::isolation::READ_COMMITTED;
@@ -74,6 +76,10 @@ struct State {
     offsets_to_refuse: u32,
     produced: u32,
     fetched: u32,
+    coordinates_groups: bool,
+    committed: u32,
+    bytes_per_second: Option<u32>,
+    batches_per_fetch: Option<usize>,
 }
 
 /// A running fake broker. Its threads run until the process exits.
@@ -104,6 +110,22 @@ impl FakeBroker {
     pub fn with_topic(self, name: &str, partitions: usize) -> FakeBroker {
         self.state().topics.insert(name.to_owned(), vec![Log::default(); partitions]);
         self
+    }
+
+    /// Adds a coordinator for groups with one member.
+    pub fn with_group_coordinator(self) -> FakeBroker {
+        self.state().coordinates_groups = true;
+        self
+    }
+
+    /// Emulates a slow link: the requests and responses of each connection together never exceed this rate.
+    pub fn throttle(&self, bytes_per_second: u32) {
+        self.state().bytes_per_second = Some(bytes_per_second);
+    }
+
+    /// Limits the batches of each partition in a fetch response.
+    pub fn limit_fetches(&self, batches: usize) {
+        self.state().batches_per_fetch = Some(batches);
     }
 
     /// Brings a partition online, or takes it offline.
@@ -184,6 +206,11 @@ impl FakeBroker {
         self.state().fetched
     }
 
+    /// The number of offset commit requests handled.
+    pub fn committed(&self) -> u32 {
+        self.state().committed
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no connection panics while it holds the state")
     }
@@ -195,14 +222,20 @@ impl FakeBroker {
                 stream.read_exact(&mut prefix)?;
                 let mut request = vec![0; i32::from_be_bytes(prefix) as usize];
                 stream.read_exact(&mut request)?;
-                match self.handle(&request) {
-                    Some(segments) => segments.iter().try_for_each(|segment| stream.write_all(segment))?,
-                    None => return Ok(()),
-                }
+                self.delay_transfer(request.len());
+                let Some(segments) = self.handle(&request) else { return Ok(()) };
+                self.delay_transfer(segments.iter().map(Bytes::len).sum());
+                segments.iter().try_for_each(|segment| stream.write_all(segment))?;
             }
         };
         // An error means that the client is gone.
         let _ = serve();
+    }
+
+    /// Blocks for as long as a throttled link needs for `bytes`.
+    fn delay_transfer(&self, bytes: usize) {
+        let Some(bytes_per_second) = self.state().bytes_per_second else { return };
+        thread::sleep(Duration::from_secs(bytes as u64) / bytes_per_second);
     }
 
     fn handle(&self, request: &[u8]) -> Option<Few<Bytes>> {
@@ -217,7 +250,7 @@ impl FakeBroker {
             Some(frame::encode_response(id, message, version).expect("the response is encodable"))
         }
         match ApiKey::try_from(header.request_api_key).expect("a known request") {
-            ApiKey::ApiVersions => reply(id, &api_versions(self.state().transaction_version), version.min(3)),
+            ApiKey::ApiVersions => reply(id, &api_versions(&self.state()), version.min(3)),
             ApiKey::Metadata => reply(id, &self.metadata(&read(d, version)), version),
             ApiKey::CreateTopics => reply(id, &self.create(&read(d, version)), version),
             ApiKey::DeleteTopics => reply(id, &self.delete(&read(d, version)), version),
@@ -251,6 +284,15 @@ impl FakeBroker {
                 }
                 reply(id, &response, version)
             }
+            ApiKey::JoinGroup => reply(id, &group::join(), version),
+            ApiKey::SyncGroup => reply(id, &group::sync(&read(d, version)), version),
+            ApiKey::Heartbeat => reply(id, &HeartbeatResponse::default(), version),
+            ApiKey::DescribeGroups => reply(id, &group::describe(), version),
+            ApiKey::OffsetCommit => {
+                self.state().committed += 1;
+                reply(id, &OffsetCommitResponse::default(), version)
+            }
+            ApiKey::LeaveGroup => reply(id, &LeaveGroupResponse::default(), version),
             _ => None,
         }
     }
@@ -385,6 +427,7 @@ impl FakeBroker {
                     };
                     iter_batches(bytes).flatten().any(|batch| is_wanted(&batch))
                 });
+                let wanted = wanted.take(state.batches_per_fetch.unwrap_or(usize::MAX));
                 let id = (topic.to_owned(), requested.partition);
                 let aborted = || state.transactions.aborted_from(&id, requested.fetch_offset);
                 PartitionData {
@@ -476,7 +519,7 @@ fn order_error(batch: &BatchView<'_>, next: i32) -> i16 {
     }
 }
 
-fn api_versions(transaction_version: i16) -> ApiVersionsResponse<'static> {
+fn api_versions(state: &State) -> ApiVersionsResponse<'static> {
     let api = |(key, min_version, max_version): &(ApiKey, i16, i16)| ApiVersion {
         api_key: *key as i16,
         min_version: *min_version,
@@ -485,12 +528,13 @@ fn api_versions(transaction_version: i16) -> ApiVersionsResponse<'static> {
     };
     let feature = FinalizedFeatureKey {
         name: "transaction.version".into(),
-        max_version_level: transaction_version,
-        min_version_level: transaction_version,
+        max_version_level: state.transaction_version,
+        min_version_level: state.transaction_version,
         ..Default::default()
     };
+    let group_apis = group::SERVED.iter().filter(|_| state.coordinates_groups);
     ApiVersionsResponse {
-        api_keys: SERVED.iter().map(api).collect(),
+        api_keys: SERVED.iter().chain(group_apis).map(api).collect(),
         finalized_features: vec![feature],
         ..Default::default()
     }
