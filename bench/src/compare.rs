@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::BenchError;
 use crate::input::read_json;
+use crate::report::{CONSUMER_LAG, INTERRUPTED};
 use crate::{terminal, units};
 
 /// Options of `bench compare`.
@@ -29,11 +30,16 @@ struct Past {
     version: String,
     settings: BTreeMap<String, String>,
     target_rate: Option<f64>,
+    sustained: Option<bool>,
     records_per_second: f64,
     payload_bytes_per_second: f64,
     final_backlog: u64,
     unfinished: u64,
     errors: BTreeMap<String, u64>,
+    #[serde(default)]
+    latency_lower_bounds: u64,
+    #[serde(default)]
+    remarks: Vec<String>,
     latency: Option<PastLatency>,
     cpu: Option<PastCosts>,
     verification: Option<PastVerification>,
@@ -275,25 +281,29 @@ fn warnings(a: &Past, b: &Past) -> Vec<String> {
             .push(format!("the results are from different bench versions: {} and {}", a.version, b.version));
     }
     for (name, past) in [("A", a), ("B", b)] {
-        if past.target_rate.is_some_and(|rate| past.final_backlog as f64 > rate * 0.1) {
+        if past.is_overloaded() {
             warnings.push(format!(
-                "{name} did not sustain its target rate: its latency grows with the run's duration"
+                "{name} did not sustain its target rate: its latency depends on the run's duration"
             ));
         }
         if past.unfinished > 0 {
             warnings.push(format!("{name} has {} unacknowledged records", past.unfinished));
         }
-        if !past.errors.is_empty() {
-            let errors: Vec<&str> = past.errors.keys().map(String::as_str).collect();
-            warnings.push(format!("{name} had errors: {}", errors.join(", ")));
+        if past.latency_lower_bounds > 0 {
+            warnings.push(format!("{} of {name}'s latencies are lower bounds", past.latency_lower_bounds));
         }
-        let read = [Some(past), past.end_to_end.as_deref()];
-        if read
-            .into_iter()
-            .flatten()
-            .filter_map(|past| past.verification.as_ref())
-            .any(PastVerification::is_wrong)
-        {
+        let sides = || std::iter::once(past).chain(past.end_to_end.as_deref());
+        let errors: BTreeSet<&str> =
+            sides().flat_map(|side| side.errors.keys()).map(String::as_str).collect();
+        if !errors.is_empty() {
+            warnings.push(format!("{name} had errors: {}", Vec::from_iter(errors).join(", ")));
+        }
+        for remark in sides().flat_map(|side| &side.remarks) {
+            if remark.starts_with(INTERRUPTED) || remark.starts_with(CONSUMER_LAG) {
+                warnings.push(format!("{name}: {remark}"));
+            }
+        }
+        if sides().filter_map(|side| side.verification.as_ref()).any(PastVerification::is_wrong) {
             warnings.push(format!("{name} failed verification"));
         }
     }
@@ -308,6 +318,19 @@ fn warnings(a: &Past, b: &Past) -> Vec<String> {
         }
     }
     warnings
+}
+
+impl Past {
+    fn is_overloaded(&self) -> bool {
+        match (self.sustained, self.target_rate) {
+            (Some(is_sustained), _) => !is_sustained,
+            // Results without `sustained` may have a backlog that omits the records in flight.
+            (None, Some(rate)) => {
+                self.final_backlog as f64 > 0.1 * rate || self.records_per_second < 0.9 * rate
+            }
+            (None, None) => false,
+        }
+    }
 }
 
 impl PastVerification {
@@ -419,6 +442,35 @@ mod tests {
             "loopback throughput by a factor of 0.50",
             "A had errors",
         ] {
+            assert!(text.contains(part), "{part} is missing in:\n{text}");
+        }
+    }
+
+    #[test]
+    fn the_runs_own_verdict_decides_whether_it_was_sustained() {
+        let distant = Report { sustained: Some(true), final_backlog: 300, ..sample() };
+        let slow = Report { sustained: Some(false), ..sample() };
+        let text = compare(&distant, &slow).render();
+        assert!(!text.contains("A did not sustain") && text.contains("B did not sustain"), "{text}");
+    }
+
+    #[test]
+    fn a_result_of_an_earlier_release_is_judged_by_its_rate() {
+        let slow = Report { records_per_second: 300.0, final_backlog: 0, ..sample() };
+        let mut json = serde_json::to_value(slow).expect("plain values");
+        json.as_object_mut().expect("an object").remove("sustained");
+        assert!(serde_json::from_value::<Past>(json).expect("a result").is_overloaded());
+    }
+
+    #[test]
+    fn incomplete_latencies_are_called_so() {
+        let a = Report { latency_lower_bounds: 5, remarks: vec![format!("{INTERRUPTED} early")], ..sample() };
+        let mut reading = Report { remarks: vec![format!("{CONSUMER_LAG}: 7 records")], ..sample() };
+        reading.errors.insert("CONNECTION_LOST".to_owned(), 1);
+        let text = compare(&a, &Report { end_to_end: Some(Box::new(reading)), ..sample() }).render();
+        for part in
+            ["5 of A's latencies", "A: interrupted", "B: consumer lag", "B had errors: CONNECTION_LOST"]
+        {
             assert!(text.contains(part), "{part} is missing in:\n{text}");
         }
     }

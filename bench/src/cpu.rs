@@ -69,9 +69,9 @@ pub struct CpuCost {
     pub system_seconds: f64,
     /// Both, as a share of one core.
     pub cores: f64,
-    /// Both, for each record.
+    /// Both, for each record; 0 without records.
     pub ns_per_record: f64,
-    /// Both, for each GB of keys and values.
+    /// Both, for each GB of keys and values; 0 without any.
     pub seconds_per_gb: f64,
 }
 
@@ -83,11 +83,8 @@ impl CpuCost {
     }
 
     fn divided(self, records: u64, payload_bytes: u64) -> CpuCost {
-        CpuCost {
-            ns_per_record: self.seconds() * 1e9 / records.max(1) as f64,
-            seconds_per_gb: self.seconds() * 1e9 / payload_bytes.max(1) as f64,
-            ..self
-        }
+        let ns_per = |count: u64| if count == 0 { 0.0 } else { self.seconds() * 1e9 / count as f64 };
+        CpuCost { ns_per_record: ns_per(records), seconds_per_gb: ns_per(payload_bytes), ..self }
     }
 
     /// Seconds altogether.
@@ -166,6 +163,12 @@ mod tests {
         let time = parse_stat(text, 100).expect("a stat line");
         assert_eq!(time, CpuTime { user: Duration::from_millis(2500), system: Duration::from_millis(500) });
         assert_eq!(parse_stat("42 (cut) R 1", 100), None);
+    }
+
+    #[test]
+    fn there_is_no_cost_per_record_without_records() {
+        let cost = CpuCost { user_seconds: 2.0, ..CpuCost::default() }.divided(0, 0);
+        assert_eq!((cost.ns_per_record, cost.seconds_per_gb), (0.0, 0.0));
     }
 
     #[test]

@@ -12,8 +12,8 @@ use crate::cpu::{CpuCosts, CpuMark, check_processes};
 use crate::error::BenchError;
 use crate::executor;
 use crate::interrupt;
-use crate::report::LiveLine;
-use crate::stats::{Collector, INTERVAL_NS, Interval};
+use crate::report::{INTERRUPTED, LiveLine};
+use crate::stats::{Collector, INTERVAL_NS, Interval, Point};
 use crate::terminal;
 
 /// Time between the word to start and the first record, so that every worker has heard it.
@@ -67,9 +67,13 @@ impl Seconds {
         self.end_ns.load(Ordering::Relaxed)
     }
 
-    /// The last second of the run: what completes later counts there.
-    pub fn last(&self) -> u64 {
-        self.end_ns().div_ceil(INTERVAL_NS) - 1
+    /// For a run that ends at `end_ns`, with a function that returns the intervals handed over so far.
+    #[cfg(test)]
+    pub fn recording(end_ns: u64) -> (Seconds, impl Fn() -> Vec<Interval>) {
+        let (events, received) = mpsc::channel();
+        let interval = |event| if let Event::Second(_, interval) = event { Some(*interval) } else { None };
+        let seconds = Seconds { side: 0, events, end_ns: Arc::new(AtomicU64::new(end_ns)) };
+        (seconds, move || received.try_iter().filter_map(interval).collect())
     }
 }
 
@@ -98,6 +102,8 @@ pub struct Crew<'a> {
     pub quiet: bool,
     /// The live line of each side.
     pub sides: &'a [LiveLine],
+    /// Printed if the first second has no records, even with `quiet`.
+    pub idle_hint: Option<String>,
     /// Processes whose processor time is counted as the broker's.
     pub broker_pids: &'a [u32],
 }
@@ -148,7 +154,7 @@ impl Crew<'_> {
             threads.into_iter().map(|thread| thread.join().map_err(died)?).collect();
         let end_ns = end_ns.load(Ordering::Relaxed);
         let interruption = (end_ns < self.end_ns)
-            .then(|| format!("interrupted after {:.1} s, including the warm-up", end_ns as f64 / 1e9));
+            .then(|| format!("{INTERRUPTED} after {:.1} s, including the warm-up", end_ns as f64 / 1e9));
         Ok(Outcome { collectors, ends: ends?.into_iter().flatten().collect(), cpu, end_ns, interruption })
     }
 
@@ -178,16 +184,18 @@ impl Crew<'_> {
         }
         let mut from = CpuMark::now(self.broker_pids);
         let mut until = from;
+        let mut warmup_end_ns = Some(self.warmup_seconds * INTERVAL_NS);
         let mut running = starters.len();
         while running > 0 {
             if signals.is_asked(Instant::now()) {
                 end_ns.fetch_min(clock.now_ns() + END_DELAY_NS, Ordering::Relaxed);
             }
-            match events.recv_timeout(LOOK) {
+            // By the clock, because a worker that waits for a slow broker hands over its seconds late.
+            if warmup_end_ns.take_if(|at_ns| clock.until(*at_ns).is_zero()).is_some() {
+                from = CpuMark::now(self.broker_pids);
+            }
+            match events.recv_timeout(warmup_end_ns.map_or(LOOK, |at_ns| clock.until(at_ns).min(LOOK))) {
                 Ok(Event::Second(side, interval)) => {
-                    if interval.second + 1 == self.warmup_seconds {
-                        from = CpuMark::now(self.broker_pids);
-                    }
                     if let Some((point, joined)) = collectors[side].deliver(*interval) {
                         self.show(side, &point, &joined);
                     }
@@ -207,9 +215,17 @@ impl Crew<'_> {
         (collectors, until.since(&from))
     }
 
-    fn show(&self, side: usize, point: &crate::stats::Point, joined: &Interval) {
-        if !self.quiet {
+    fn show(&self, side: usize, point: &Point, joined: &Interval) {
+        // Every run has a drain, which usually lasts one round trip.
+        let is_trivial = point.is_drain
+            && point.errors == 0
+            && !point.is_whole()
+            && (point.records == 0 || point.seconds < 0.1);
+        if !self.quiet && !is_trivial {
             terminal::tell(self.sides[side].text(point, &joined.errors));
+        }
+        if let Some(hint) = self.idle_hint.as_ref().filter(|_| point.second == 0 && point.records == 0) {
+            terminal::tell(hint);
         }
     }
 }

@@ -23,6 +23,7 @@ mod signal;
 mod stats;
 mod sys;
 mod terminal;
+mod timeline;
 mod units;
 
 use std::process::ExitCode;

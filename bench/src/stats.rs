@@ -24,10 +24,18 @@ pub fn new_histogram() -> Histogram<u64> {
 /// What one worker saw in one second.
 #[derive(Debug, Clone)]
 pub struct Interval {
-    /// Which second of the run, from 0.
+    /// Its position in the time line, from 0.
     pub second: u64,
+    /// When it starts, since the start of the run.
+    pub start_ns: u64,
+    /// Less than a second at the end of the schedule and at the end of the run.
+    pub duration_ns: u64,
+    /// Whether it starts after the schedule has ended.
+    pub is_drain: bool,
     /// Latencies of the records completed in this second; in the last one, how long the others have waited too.
     pub latency: Histogram<u64>,
+    /// Latencies of records that were due during the warm-up. The time line shows them, and totals leave them out.
+    pub warmup_latency: Option<Histogram<u64>>,
     /// How many of these latencies are lower bounds: the records had no answer when the run ended.
     pub lower_bounds: u64,
     /// Records completed.
@@ -40,7 +48,7 @@ pub struct Interval {
     pub requests: u64,
     /// Record batches completed.
     pub batches: u64,
-    /// Records that were due but not yet written to a socket when the second ended.
+    /// Records that were due but not yet acknowledged when the second ended.
     pub backlog: u64,
     /// Errors by name; each counts the records that it hit.
     pub errors: BTreeMap<String, u64>,
@@ -55,7 +63,11 @@ impl Interval {
     pub fn new(second: u64) -> Interval {
         Interval {
             second,
+            start_ns: second * INTERVAL_NS,
+            duration_ns: INTERVAL_NS,
+            is_drain: false,
             latency: new_histogram(),
+            warmup_latency: None,
             lower_bounds: 0,
             records: 0,
             payload_bytes: 0,
@@ -74,9 +86,19 @@ impl Interval {
         *self.errors.entry(name.to_owned()).or_default() += records;
     }
 
+    /// Records the latency of a record that was due during the warm-up.
+    pub fn record_warmup_latency(&mut self, latency_ns: u64) {
+        self.warmup_latency.get_or_insert_with(new_histogram).saturating_record(latency_ns);
+    }
+
     /// Adds what another worker saw in the same second, or another second when totals are formed.
     pub fn add(&mut self, other: &Interval) {
         self.latency.add(&other.latency).expect("all histograms have the same bounds");
+        if let Some(latency) = &other.warmup_latency {
+            let sum = self.warmup_latency.get_or_insert_with(new_histogram);
+            sum.add(latency).expect("all histograms have the same bounds");
+        }
+        self.duration_ns = self.duration_ns.max(other.duration_ns);
         self.lower_bounds += other.lower_bounds;
         self.records += other.records;
         self.payload_bytes += other.payload_bytes;
@@ -95,8 +117,15 @@ impl Interval {
 /// One point of the time line, as reports show it.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
 pub struct Point {
-    /// Which second of the run, from 0.
+    /// Its position in the time line, from 0.
     pub second: u64,
+    /// When it starts, in seconds since the start of the run.
+    pub start_seconds: f64,
+    /// Its length: less than 1 at the end of the schedule and at the end of the run.
+    pub seconds: f64,
+    /// Whether it starts after the schedule has ended. The JSON output lists these points separately.
+    #[serde(skip)]
+    pub is_drain: bool,
     /// Whether the second belongs to the warm-up, which totals leave out.
     pub warmup: bool,
     /// Records completed.
@@ -111,10 +140,22 @@ pub struct Point {
     pub p999_ns: u64,
     /// Largest latency, nanoseconds.
     pub max_ns: u64,
-    /// Records due but unsent at the end of the second.
+    /// Records due but unacknowledged at the end of the second.
     pub backlog: u64,
     /// Records hit by errors in this second.
     pub errors: u64,
+}
+
+impl Point {
+    /// When it ends, in seconds since the start of the run.
+    pub fn end_seconds(&self) -> f64 {
+        self.start_seconds + self.seconds
+    }
+
+    /// Whether it lasts a whole second, so that its counts are rates.
+    pub fn is_whole(&self) -> bool {
+        self.seconds >= 1.0
+    }
 }
 
 /// Joins the workers' intervals.
@@ -126,7 +167,6 @@ pub struct Collector {
     open: BTreeMap<u64, (usize, Interval)>,
     points: Vec<Point>,
     total: Interval,
-    largest_backlog: u64,
 }
 
 impl Collector {
@@ -138,7 +178,6 @@ impl Collector {
             open: BTreeMap::new(),
             points: Vec::new(),
             total: Interval::new(0),
-            largest_backlog: 0,
         }
     }
 
@@ -169,24 +208,27 @@ impl Collector {
         let point = self.point(&interval);
         self.points.push(point);
         if !point.warmup {
-            self.largest_backlog = self.largest_backlog.max(interval.backlog);
             self.total.add(&interval);
-            self.total.backlog = interval.backlog;
         }
         (point, interval)
     }
 
     fn point(&self, interval: &Interval) -> Point {
-        let at = |quantile| interval.latency.value_at_quantile(quantile);
+        let merged = interval.warmup_latency.as_ref().map(|warmup| warmup.clone() + &interval.latency);
+        let latency = merged.as_ref().unwrap_or(&interval.latency);
+        let at = |quantile| latency.value_at_quantile(quantile);
         Point {
             second: interval.second,
-            warmup: interval.second < self.warmup_seconds,
+            start_seconds: interval.start_ns as f64 / 1e9,
+            seconds: interval.duration_ns as f64 / 1e9,
+            is_drain: interval.is_drain,
+            warmup: interval.start_ns < self.warmup_seconds * INTERVAL_NS,
             records: interval.records,
             payload_bytes: interval.payload_bytes,
             p50_ns: at(0.5),
             p99_ns: at(0.99),
             p999_ns: at(0.999),
-            max_ns: interval.latency.max(),
+            max_ns: latency.max(),
             backlog: interval.backlog,
             errors: interval.errors.values().sum(),
         }
@@ -197,14 +239,24 @@ impl Collector {
         &self.points
     }
 
-    /// Everything after the warm-up; `backlog` is that of the last second.
+    /// The counts and latencies after the warm-up, including the drain.
     pub fn total(&self) -> &Interval {
         &self.total
     }
 
-    /// The largest backlog at the end of any second after the warm-up.
+    /// The points between the warm-up and the drain.
+    pub fn measured(&self) -> impl Iterator<Item = &Point> {
+        self.points.iter().filter(|point| !point.warmup && !point.is_drain)
+    }
+
+    /// The largest backlog at the end of any measured second.
     pub fn largest_backlog(&self) -> u64 {
-        self.largest_backlog
+        self.measured().map(|point| point.backlog).max().unwrap_or_default()
+    }
+
+    /// The backlog at the end of the schedule.
+    pub fn final_backlog(&self) -> u64 {
+        self.measured().last().map_or(0, |point| point.backlog)
     }
 }
 
@@ -278,6 +330,24 @@ mod tests {
     }
 
     #[test]
+    fn the_drain_counts_in_the_totals_but_does_not_lower_the_final_backlog() {
+        let mut collector = Collector::new(1, 0);
+        collector.deliver(Interval { records: 30, backlog: 70, ..Interval::new(0) });
+        collector.deliver(Interval { records: 70, is_drain: true, ..Interval::new(1) });
+        assert_eq!((collector.total().records, collector.final_backlog()), (100, 70));
+    }
+
+    #[test]
+    fn late_records_of_the_warm_up_have_a_latency_only_in_the_time_line() {
+        let mut collector = Collector::new(2, 1);
+        let mut late = Interval::new(1);
+        late.record_warmup_latency(900_000_000);
+        collector.deliver(Interval::new(1));
+        let (point, _) = collector.deliver(late).expect("both workers delivered");
+        assert_eq!((point.p50_ns / 10_000_000, collector.total().latency.len()), (90, 0));
+    }
+
+    #[test]
     fn the_warm_up_is_shown_but_not_counted() {
         let mut collector = Collector::new(1, 2);
         for second in 0..4 {
@@ -290,7 +360,7 @@ mod tests {
         }
         assert_eq!(collector.points().len(), 4);
         assert_eq!(collector.total().records, 200);
-        assert_eq!(collector.total().backlog, 10);
+        assert_eq!(collector.final_backlog(), 10);
         assert_eq!(collector.largest_backlog(), 20);
         assert_eq!(collector.total().errors["NOT_LEADER_OR_FOLLOWER"], 2);
     }

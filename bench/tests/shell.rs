@@ -164,6 +164,24 @@ fn a_run_that_is_interrupted_reports_what_it_has_measured() {
 }
 
 #[test]
+fn a_consumer_of_an_idle_topic_suggests_reading_from_the_beginning_while_it_runs() {
+    let discard = Discard::start();
+    let line = format!("consume --bootstrap {} --duration 60s --quiet --json", discard.address);
+    let mut run = bench(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("bench starts");
+    let mut lines = BufReader::new(run.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    let first = lines.next().expect("a line");
+    interrupt(&run);
+    let rest: Vec<String> = lines.collect();
+    let output = run.wait_with_output().expect("it ends");
+    assert!(first.contains("no new records in 'bench'") && first.contains("--from beginning"), "{first}");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("interrupted after"),
+        "the hint came at the end"
+    );
+    assert!(matches!(&rest[..], [error] if error.contains("--from beginning")), "{rest:?}");
+}
+
+#[test]
 fn limits_that_are_killed_leave_nothing_behind() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut run = bench(&format!("limits --limits-dir {} --limits-seconds 500ms", dir.path().display()))

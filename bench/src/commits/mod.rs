@@ -114,6 +114,7 @@ fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
         end_ns: args.end_ns(),
         quiet: args.output.quiet,
         sides: &[LiveLine { name: "", unit: "commits", latency: true }],
+        idle_hint: None,
         broker_pids: &target.broker_pid,
     };
     let partitions = topic.partitions.len() as i32;
@@ -122,7 +123,8 @@ fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
         (0..workers).map(|number| WorkerSetup::new(args, &brokers, partitions, number, workers)).collect();
     let outcome = crew.run::<WorkerSetup>(setups)?;
     let collector = &outcome.collectors[0];
-    let measured_ns = outcome.end_ns.saturating_sub(args.warmup_seconds() * INTERVAL_NS).max(1);
+    let end_ns = outcome.ends.iter().copied().fold(outcome.end_ns, u64::max);
+    let measured_ns = end_ns.saturating_sub(args.warmup_seconds() * INTERVAL_NS).max(1);
     let seconds = measured_ns as f64 / INTERVAL_NS as f64;
     let mut report = Report::new("commits", started_unix_ms, collector, seconds, true);
     report.unit = "commits";
@@ -130,9 +132,46 @@ fn measure(args: &CommitsArgs) -> Result<Report, BenchError> {
     report.settings = args.settings();
     report.settings.extend(reached);
     report.remarks.extend(outcome.interruption);
+    if i32::from(args.partitions_per_commit) > partitions {
+        report.settings.insert("partitions-per-commit", partitions.to_string());
+        report.remarks.push(format!("partitions per commit limited to the topic's {partitions}"));
+    }
     report.remarks.push(format!(
         "closed loop: {} members with one commit in flight each; latency is measured from request to response",
         args.members
     ));
     Ok(report)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use fake_broker::FakeBroker;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: CommitsArgs,
+    }
+
+    #[test]
+    fn every_commit_of_a_slow_broker_counts_including_the_last() {
+        let broker = FakeBroker::start().with_group_coordinator();
+        broker.throttle(10_000);
+        let line = format!(
+            "bench --bootstrap {} --quiet --members 1 --partitions-per-commit 5 --warmup 0 --duration 1s",
+            broker.address
+        );
+        let report = measure(&Line::parse_from(line.split(' ')).args).expect("the run succeeds");
+        let commits = u64::from(broker.committed());
+        assert_eq!(
+            (report.records, report.latency.as_ref().map(|latency| latency.count)),
+            (commits, Some(commits))
+        );
+        assert!(report.drain_points.iter().map(|point| point.records).sum::<u64>() <= 1, "{report:?}");
+        assert_eq!(report.cpu.map(|cpu| cpu.generator.seconds_per_gb), Some(0.0));
+        assert_eq!(report.settings["partitions-per-commit"], "1");
+    }
 }

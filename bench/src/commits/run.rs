@@ -1,11 +1,13 @@
 //! A worker's life on its core: its members join, wait for the start, commit one by one, and leave.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefMut};
+use std::convert::Infallible;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime::sleep;
-use futures::future::{join_all, try_join_all};
+use futures::future::{Either, join_all, select, try_join_all};
 use kafka_client::{ClassicMember, ClientError, Subscription};
 
 use super::CommitsArgs;
@@ -14,7 +16,8 @@ use crate::clock::Clock;
 use crate::crew::{Seconds, Worker};
 use crate::error::{BenchError, CONNECTION_LOST};
 use crate::member::Member;
-use crate::stats::{INTERVAL_NS, Interval};
+use crate::stats::Interval;
+use crate::timeline::Timeline;
 
 const TICK: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -48,22 +51,30 @@ impl WorkerSetup {
 /// What the members of a worker count together.
 struct Tally {
     clock: Clock,
-    interval: RefCell<Interval>,
-    seconds: Seconds,
+    timeline: Timeline,
+    last_completion_ns: Cell<u64>,
     has_failed: Cell<bool>,
 }
 
 impl Tally {
-    fn count_commit(&self, took_ns: u64) {
-        let mut interval = self.interval.borrow_mut();
-        interval.latency.saturating_record(took_ns);
+    /// The interval in which an event counts that happens at `now_ns`.
+    fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
+        self.timeline.roll(now_ns);
+        self.timeline.current()
+    }
+
+    fn count_commit(&self, began_ns: u64) {
+        let now_ns = self.clock.now_ns();
+        self.last_completion_ns.set(now_ns);
+        let mut interval = self.interval_at(now_ns);
+        interval.latency.saturating_record(now_ns - began_ns);
         interval.records += 1;
         interval.batches += 1;
         interval.requests += 1;
     }
 
     fn count_lost_connection(&self) {
-        let mut interval = self.interval.borrow_mut();
+        let mut interval = self.interval_at(self.clock.now_ns());
         interval.count_error(CONNECTION_LOST, 1);
         interval.reconnects += 1;
     }
@@ -78,7 +89,8 @@ impl Tally {
 impl Worker for WorkerSetup {
     /// The members, each with its partitions, settled in the group.
     type Ready = Vec<(Member, Vec<i32>)>;
-    type End = ();
+    /// When its last commit completed, since the start of the run.
+    type End = u64;
 
     async fn prepare(self) -> Result<Self::Ready, BenchError> {
         let WorkerSetup { args, brokers, members } = self;
@@ -94,11 +106,11 @@ impl Worker for WorkerSetup {
         Ok(connected.into_iter().zip(members).collect())
     }
 
-    async fn run(members: Self::Ready, clock: Clock, seconds: Seconds) -> Result<(), BenchError> {
+    async fn run(members: Self::Ready, clock: Clock, seconds: Seconds) -> Result<u64, BenchError> {
         let tally = Rc::new(Tally {
             clock,
-            interval: RefCell::new(Interval::new(0)),
-            seconds,
+            timeline: Timeline::new(seconds),
+            last_completion_ns: Cell::new(0),
             has_failed: Cell::new(false),
         });
         sleep(clock.until(0)).await;
@@ -106,11 +118,15 @@ impl Worker for WorkerSetup {
             let tally = Rc::clone(&tally);
             broker_runtime::spawn_task(async move { commit_until_end(member, &tally, &partitions).await })
         });
-        let work: Vec<_> = work.collect();
-        hand_over_seconds(&tally).await;
-        let members: Result<Vec<Member>, BenchError> = join_all(work).await.into_iter().collect();
-        join_all(members?.into_iter().map(Member::leave)).await;
-        Ok(())
+        // The commits in flight at the end count too: they are the slowest ones if the broker has stalled.
+        let members = match select(join_all(work), pin!(hand_over_seconds(&tally))).await {
+            Either::Left((members, _)) => members,
+            Either::Right((never, _)) => match never {},
+        };
+        let members: Vec<Member> = members.into_iter().collect::<Result<_, _>>()?;
+        tally.timeline.finish(clock.now_ns(), 0);
+        join_all(members.into_iter().map(Member::leave)).await;
+        Ok(tally.last_completion_ns.get())
     }
 }
 
@@ -122,15 +138,14 @@ async fn commit_until_end(
     let mut offset = 0;
     loop {
         let began_ns = tally.clock.now_ns();
-        if began_ns >= tally.seconds.end_ns() || tally.has_failed.get() {
+        if began_ns >= tally.timeline.end_ns() || tally.has_failed.get() {
             return Ok(member);
         }
         let offsets: Vec<(i32, i64)> = partitions.iter().map(|partition| (*partition, offset)).collect();
         let outcome = member.commit(&offsets).await;
         offset += 1;
-        let took_ns = tally.clock.now_ns() - began_ns;
         match outcome {
-            Ok(()) => tally.count_commit(took_ns),
+            Ok(()) => tally.count_commit(began_ns),
             Err(error) => recover(&mut member, tally, error).await?,
         }
     }
@@ -140,7 +155,7 @@ async fn commit_until_end(
 async fn recover(member: &mut Member, tally: &Tally, error: ClientError) -> Result<(), BenchError> {
     match error.code() {
         Some(code) => {
-            tally.interval.borrow_mut().count_error(code.name(), 1);
+            tally.interval_at(tally.clock.now_ns()).count_error(code.name(), 1);
             sleep(RETRY_PAUSE).await;
         }
         None if error.is_retriable() => tally.count_lost_connection(),
@@ -158,7 +173,7 @@ async fn recover(member: &mut Member, tally: &Tally, error: ClientError) -> Resu
 
 /// Restores the member's connection if it has none, retrying until the run ends.
 async fn reconnect(member: &mut Member, tally: &Tally) -> Result<(), BenchError> {
-    while tally.clock.now_ns() < tally.seconds.end_ns() && !tally.has_failed.get() {
+    while tally.clock.now_ns() < tally.timeline.end_ns() && !tally.has_failed.get() {
         match member.connect().await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_retriable() => sleep(RETRY_PAUSE).await,
@@ -168,22 +183,10 @@ async fn reconnect(member: &mut Member, tally: &Tally) -> Result<(), BenchError>
     Ok(())
 }
 
-/// Hands each second over when it is past, until the end.
-async fn hand_over_seconds(tally: &Tally) {
+/// Hands over the seconds in which no commit completes.
+async fn hand_over_seconds(tally: &Tally) -> Infallible {
     loop {
-        let second = tally.interval.borrow().second;
-        let ends_ns = || ((second + 1) * INTERVAL_NS).min(tally.seconds.end_ns());
-        while tally.clock.now_ns() < ends_ns() {
-            sleep(tally.clock.until(ends_ns()).min(TICK)).await;
-            if tally.has_failed.get() {
-                return;
-            }
-        }
-        let full = tally.interval.replace(Interval::new(second + 1));
-        let is_last = ends_ns() == tally.seconds.end_ns();
-        tally.seconds.hand_over(full);
-        if is_last {
-            return;
-        }
+        sleep(TICK).await;
+        tally.timeline.roll(tally.clock.now_ns());
     }
 }

@@ -29,7 +29,7 @@ use crate::crew::{Crew, Seconds, Worker};
 use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
-use crate::report::{LiveLine, OutputArgs, Report};
+use crate::report::{CONSUMER_LAG, LiveLine, OutputArgs, Report};
 use crate::stats::{Collector, INTERVAL_NS};
 use crate::units;
 
@@ -177,6 +177,12 @@ impl ConsumeArgs {
             end_ns: self.end_ns(),
             quiet: self.output.quiet,
             sides,
+            idle_hint: (self.from == Start::Tail).then(|| {
+                format!(
+                    "bench: no new records in '{}' so far; to read its existing records, use --from beginning",
+                    self.target.topic
+                )
+            }),
             broker_pids: &self.target.broker_pid,
         }
     }
@@ -184,6 +190,11 @@ impl ConsumeArgs {
     fn settings(&self) -> BTreeMap<&'static str, String> {
         let mut settings = self.target.settings();
         settings.insert("from", format!("{:?}", self.from).to_lowercase());
+        settings.extend(self.duration.map(|duration| ("duration", format!("{duration:?}"))));
+        if self.from == Start::Tail {
+            settings.entry("duration").or_insert_with(|| format!("{DEFAULT_DURATION:?}"));
+        }
+        settings.insert("warmup", format!("{:?}", self.warmup));
         settings.extend(self.fan_out.then(|| ("fan-out", true.to_string())));
         settings.extend(self.fetch.settings());
         settings
@@ -244,10 +255,12 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     let outcome = crew.run::<ConsumerSetup>((0..consumers).map(setup).collect())?;
     let mut end = ConsumerEnd::default();
     outcome.ends.into_iter().for_each(|ended| end.add(ended));
-    // Reading to the end ends with its last record, not with the second in which it lay.
-    let end_ns = match (args.from, args.duration) {
-        (Start::Beginning, None) => end.last_arrival_ns,
-        _ => outcome.end_ns,
+    let (last_arrival_ns, lag) = (end.last_arrival_ns, end.lag);
+    let end_ns = match (args.from, args.duration, &outcome.interruption) {
+        // Reading to the end ends with its last record, not with the second in which it lay.
+        (Start::Beginning, None, None) => last_arrival_ns,
+        // The records of the last fetch count, so its time does too.
+        _ => outcome.end_ns.max(last_arrival_ns),
     };
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
     let mut report = reading_report(&outcome.collectors[0], end, started_unix_ms, end_ns, warmup_ns, latency);
@@ -255,6 +268,18 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     report.settings = args.settings();
     report.settings.extend(reached);
     report.remarks.extend(outcome.interruption);
+    report.set_final_backlog(lag);
+    // A consumer that keeps up misses only what was produced since its last fetch.
+    if latency && lag as f64 > (0.1 * report.records_per_second).max(report.records_per_batch) {
+        report.remarks.push(format!(
+            "{CONSUMER_LAG}: {} records were unread at the end of the run, and are missing from the latencies",
+            units::count(lag as f64)
+        ));
+    }
+    if report.records > 0 && end_ns - last_arrival_ns > INTERVAL_NS {
+        let idle = units::nanos(end_ns - last_arrival_ns);
+        report.remarks.push(format!("no records arrived in the last {idle}, which the rates include"));
+    }
     report.settings.insert("consumers", consumers.to_string());
     report.settings.extend(args.group.clone().map(|group| ("group", group)));
     report.settings.insert("partitions", topic.partitions.len().to_string());
@@ -341,6 +366,26 @@ pub(crate) mod tests {
             report.verdict().expect("nothing is wrong");
         }
         assert!(consume(&broker, "--no-verify").verification.is_none());
+    }
+
+    #[test]
+    fn a_timed_run_is_never_faster_than_its_link_and_reports_what_is_left() {
+        const BYTES_PER_SECOND: u32 = 20_000;
+        let broker = FakeBroker::start();
+        crate::produce::tests::produce(
+            &broker,
+            "--rate 1k --partitions 1 --batch-bytes 30000 --linger-ms 60000",
+        );
+        broker.throttle(BYTES_PER_SECOND);
+        broker.limit_fetches(1);
+        // The first response arrives after the end.
+        let report = consume(&broker, "--duration 1s");
+        assert!(
+            report.records > 0 && report.wire_bytes_per_second <= f64::from(BYTES_PER_SECOND),
+            "{report:?}"
+        );
+        assert_eq!(report.points.iter().map(|point| point.records).collect::<Vec<_>>(), [0]);
+        assert!(report.final_backlog > 0 && report.records + report.final_backlog == 1000, "{report:?}");
     }
 
     #[test]

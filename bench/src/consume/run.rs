@@ -1,6 +1,6 @@
 //! A consumer: one connection per leader (or several), each with a fetch session, begun again when leaders change.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,9 +27,11 @@ use crate::client::{
 use crate::clock::Clock;
 use crate::crew::Seconds;
 use crate::error::{BenchError, counted_name};
+use crate::executor;
 use crate::load::TargetArgs;
 use crate::member::Member;
-use crate::stats::{INTERVAL_NS, Interval};
+use crate::stats::Interval;
+use crate::timeline::Timeline;
 
 /// Kafka's error codes that a consumer treats in its own way.
 mod code {
@@ -39,6 +41,8 @@ mod code {
 }
 const TICK: Duration = Duration::from_millis(100);
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
+/// How long the end of a run waits for the log end offsets.
+const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 /// As often as Kafka's consumers commit by default (`auto.commit.interval.ms`).
 const COMMIT_PERIOD_NS: u64 = 5_000_000_000;
 /// A stamp that is further in the past is none of a running load.
@@ -97,6 +101,10 @@ pub struct ConsumerSetup {
 pub struct ConsumerEnd {
     /// When the last records arrived, since the start of the run.
     pub last_arrival_ns: u64,
+    /// Whether a consumer of the run's producers stopped before the log end.
+    pub stopped_early: bool,
+    /// The offsets left to read at the end of a timed run; 0 if the brokers did not respond.
+    pub lag: u64,
     /// Records without a stamp.
     pub unstamped: u64,
     /// What was wrong with what was read.
@@ -109,6 +117,8 @@ impl ConsumerEnd {
     /// Adds another consumer's.
     pub fn add(&mut self, other: ConsumerEnd) {
         self.last_arrival_ns = self.last_arrival_ns.max(other.last_arrival_ns);
+        self.stopped_early |= other.stopped_early;
+        self.lag += other.lag;
         self.unstamped += other.unstamped;
         self.verification.add(other.verification);
         self.distinct.extend(other.distinct);
@@ -139,9 +149,8 @@ struct Reader {
     /// Where reading ends, once that is known.
     ends: RefCell<Option<BTreeMap<i32, i64>>>,
     tallies: RefCell<BTreeMap<i32, PartitionTally>>,
-    current: RefCell<Interval>,
     end: RefCell<ConsumerEnd>,
-    seconds: Seconds,
+    timeline: Timeline,
     stopped: Cell<bool>,
     /// Some connection broke or a leader moved: all connections of this round end.
     restart: Cell<bool>,
@@ -155,8 +164,7 @@ impl ConsumerSetup {
         if let Some(member) = &member {
             self.partitions = member.assigned().to_vec();
         }
-        let spec =
-            if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest };
+        let spec = self.latest();
         let (topic, latest) =
             client.retry(async || self.offsets(&client, spec).await, ClientError::is_leaderless).await?;
         let (mut positions, ends) = match self.start {
@@ -170,6 +178,11 @@ impl ConsumerSetup {
             positions.extend(member.committed().await?);
         }
         Ok(ReadyConsumer { setup: self, topic, client, member, positions, ends })
+    }
+
+    /// The last offset that is visible at the consumer's isolation level.
+    fn latest(&self) -> OffsetSpec {
+        if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest }
     }
 
     /// Enters the group, if there is one, and waits until all the run's consumers are in it.
@@ -217,9 +230,8 @@ impl ReadyConsumer {
             tallies: RefCell::new(positions.iter().map(tally).collect()),
             positions: RefCell::new(positions),
             ends: RefCell::new(ends),
-            current: RefCell::new(Interval::new(0)),
             end: RefCell::default(),
-            seconds,
+            timeline: Timeline::new(seconds),
             stopped: Cell::new(false),
             restart: Cell::new(false),
             client,
@@ -231,12 +243,18 @@ impl ReadyConsumer {
             member.map(|member| broker_runtime::spawn_task(reader.clone().commit_while_reading(member)));
         let outcome = reader.read(topic).await;
         reader.stopped.set(true);
+        let finished_ns = clock.now_ns();
+        // At once, because the logs continue to grow.
+        let is_timed = outcome.is_ok() && matches!(reader.setup.until, Until::Time);
+        let lag = if is_timed { reader.lag().await } else { 0 };
         if let Some(committing) = committing {
             committing.await;
         }
         outcome?;
-        reader.hand_over();
-        let mut end = reader.end.take();
+        reader.timeline.finish(finished_ns, 0);
+        let stopped_early =
+            matches!(reader.setup.until, Until::Producers { .. }) && !reader.has_reached_the_end();
+        let mut end = ConsumerEnd { stopped_early, lag, ..reader.end.take() };
         for (partition, tally) in reader.tallies.borrow().iter() {
             let sources = tally.sequences.distinct();
             end.distinct.extend(sources.map(|(source, distinct)| ((*partition, source), distinct)));
@@ -269,7 +287,10 @@ impl Reader {
             for outcome in join_all(rounds).await {
                 match outcome {
                     Ok(()) => {}
-                    Err(error) if error.is_retriable() => trouble = Some(error),
+                    Err(error) if error.is_retriable() => {
+                        self.interval().count_error(counted_name(&error), 1);
+                        trouble = Some(error);
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -280,7 +301,7 @@ impl Reader {
                 self.stopped.set(true);
                 return Ok(());
             }
-            self.current.borrow_mut().reconnects += 1;
+            self.interval().reconnects += 1;
             sleep(RESTART_PAUSE).await;
             if let Ok(refreshed) = self.client.topic(&topic.name, false).await {
                 topic = refreshed;
@@ -345,8 +366,8 @@ impl Reader {
             self.heard_ns.set(arrived_ns);
             let (_, response) = decode_response::<FetchResponse<'_>>(frame, version)
                 .map_err(|error| socket.protocol_error(error))?;
-            self.roll(arrived_ns);
-            self.current.borrow_mut().requests += 1;
+            self.timeline.roll(arrived_ns);
+            self.timeline.current().requests += 1;
             if !self.accept(session, &response) {
                 return Ok(false);
             }
@@ -408,7 +429,7 @@ impl Reader {
             0 => session.answered(response.session_id),
             code::FETCH_SESSION_ID_NOT_FOUND | code::INVALID_FETCH_SESSION_EPOCH => session.reopen(),
             error_code => {
-                self.current.borrow_mut().count_error(ErrorCode(error_code).name(), 1);
+                self.interval().count_error(ErrorCode(error_code).name(), 1);
                 return false;
             }
         }
@@ -440,11 +461,11 @@ impl Reader {
                 }
                 code::OFFSET_OUT_OF_RANGE => {
                     // Retention removed what we wanted to read: go on with what is left.
-                    self.current.borrow_mut().count_error(ErrorCode(data.error_code).name(), 1);
+                    self.interval().count_error(ErrorCode(data.error_code).name(), 1);
                     session.advance(data.partition_index, data.log_start_offset.max(0));
                 }
                 error_code => {
-                    self.current.borrow_mut().count_error(ErrorCode(error_code).name(), 1);
+                    self.interval().count_error(ErrorCode(error_code).name(), 1);
                     self.restart.set(true);
                 }
             }
@@ -466,7 +487,7 @@ impl Reader {
         let Some(tally) = tallies.get_mut(&data.partition_index) else {
             return Err(socket.protocol_error("fetch response contains a partition that was not requested"));
         };
-        let (mut current, mut end) = (self.current.borrow_mut(), self.end.borrow_mut());
+        let (mut current, mut end) = (self.timeline.current(), self.end.borrow_mut());
         let tallied = tally
             .count(&fetched, self.checks, arrived_unix_ns, &mut current, &mut end.verification)
             .map_err(|error| socket.protocol_error(error))?;
@@ -508,9 +529,9 @@ impl Reader {
     /// Hands over seconds while nothing arrives, and ends the run when its time is over.
     async fn tick(self: Rc<Self>) {
         while !self.stopped.get() {
-            let end_ns = self.seconds.end_ns();
+            let end_ns = self.timeline.end_ns();
             let now = self.clock.now_ns();
-            self.roll(now);
+            self.timeline.roll(now);
             let mut pause = TICK.min(Duration::from_nanos(end_ns.saturating_sub(now).max(1)));
             if now >= end_ns {
                 pause = TICK;
@@ -542,7 +563,7 @@ impl Reader {
             let offsets: Vec<(i32, i64)> =
                 self.positions.borrow().iter().map(|(partition, offset)| (*partition, *offset)).collect();
             if let Err(error) = member.commit(&offsets).await {
-                self.current.borrow_mut().count_error(&format!("commit: {}", counted_name(&error)), 1);
+                self.timeline.current().count_error(&format!("commit: {}", counted_name(&error)), 1);
             }
             if self.stopped.get() {
                 return member.leave().await;
@@ -555,15 +576,19 @@ impl Reader {
         Ok(self.setup.offsets(&self.client, OffsetSpec::Latest).await?.1)
     }
 
-    fn roll(&self, now_ns: u64) {
-        let second = (now_ns / INTERVAL_NS).min(self.seconds.last());
-        while self.current.borrow().second < second {
-            self.hand_over();
-        }
+    /// The offsets between the positions and the log ends; 0 if the brokers do not respond.
+    async fn lag(&self) -> u64 {
+        let latest =
+            executor::within(LAG_TIMEOUT, self.setup.offsets(&self.client, self.setup.latest())).await;
+        let Some(Ok((_, ends))) = latest else { return 0 };
+        let positions = self.positions.borrow();
+        let lag = |(partition, end): (&i32, &i64)| u64::try_from(end - positions.get(partition)?).ok();
+        ends.iter().filter_map(lag).sum()
     }
 
-    fn hand_over(&self) {
-        let second = self.current.borrow().second;
-        self.seconds.hand_over(self.current.replace(Interval::new(second + 1)));
+    /// The interval in which an event counts that happens now.
+    fn interval(&self) -> RefMut<'_, Interval> {
+        self.timeline.roll(self.clock.now_ns());
+        self.timeline.current()
     }
 }

@@ -116,7 +116,11 @@ impl PartitionTally {
                             .latency
                             .saturating_record(arrived_unix_ns.saturating_sub(stamp.intended_unix_ns));
                     }
-                    (_, Some(_)) => {}
+                    (Some(_), Some(stamp)) => {
+                        interval
+                            .record_warmup_latency(arrived_unix_ns.saturating_sub(stamp.intended_unix_ns));
+                    }
+                    (None, Some(_)) => {}
                     (_, None) => tallied.unstamped += 1,
                 }
             }
@@ -253,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_the_warm_up_have_no_latency_and_are_checked_all_the_same() {
+    fn records_of_the_warm_up_are_checked_and_have_their_own_histogram() {
         let (mut interval, mut verification) = (Interval::new(0), Verification::default());
         let checks = Checks { latency_from: Some(2_500_000), ..ALL };
         PartitionTally::new(0, true)
@@ -266,6 +270,7 @@ mod tests {
             )
             .expect("sound");
         assert_eq!((interval.latency.len(), verification.checked), (2, 4));
+        assert_eq!(interval.warmup_latency.map(|latency| latency.len()), Some(2));
     }
 
     #[test]

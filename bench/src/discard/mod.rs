@@ -88,6 +88,13 @@ mod tests {
     }
 
     #[test]
+    fn without_acknowledgments_no_rate_is_called_sustained() {
+        let report = crate::produce::tests::produce_to(&start(), "--rate 100 --acks 0");
+        assert_ne!(report.sustained, Some(true));
+        assert!(report.remarks.iter().any(|remark| remark.starts_with("--acks 0")), "{:?}", report.remarks);
+    }
+
+    #[test]
     fn with_fan_out_each_consumer_reads_everything() {
         let address = start();
         let [shared, each] = ["", "--fan-out"].map(|option| {

@@ -92,6 +92,8 @@ pub struct Feed {
     room: Option<u32>,
     /// Records written for good.
     written: u64,
+    /// Records that failed permanently.
+    given_up: u64,
     in_flight: u32,
     sequence: i32,
     retry: VecDeque<Batch>,
@@ -113,6 +115,7 @@ impl Feed {
             granted: 0,
             room: None,
             written: 0,
+            given_up: 0,
             in_flight: 0,
             sequence: 0,
             retry: VecDeque::new(),
@@ -218,11 +221,16 @@ impl Feed {
         // Those given up stay in front; what is in flight is found near the end.
         let position = self.unwritten.iter().rposition(|other| other.first == batch.first);
         self.unwritten.remove(position.expect("only batches in flight are settled"));
-        self.give_up();
+        self.remove_in_flight();
     }
 
     /// A batch failed for good.
-    pub fn give_up(&mut self) {
+    pub fn give_up(&mut self, batch: &Batch) {
+        self.given_up += u64::from(batch.count);
+        self.remove_in_flight();
+    }
+
+    fn remove_in_flight(&mut self) {
         self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight are settled");
         self.failures_in_a_row = 0;
     }
@@ -252,14 +260,17 @@ impl Feed {
         self.not_before_ns = self.not_before_ns.max(not_before_ns);
     }
 
-    /// Records that are due at `now_ns` and neither written nor in flight.
+    /// Records that are due at `now_ns` and neither written nor given up. Without a schedule, those that await a retry.
+    ///
+    /// Records in flight count: a few large requests can hold several seconds of the schedule.
     pub fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
-        let waiting: u64 = self.retry.iter().map(|batch| u64::from(batch.count)).sum();
         match pace {
             Pace::Open { schedule, .. } => {
-                waiting + self.share.count_in(schedule.due(now_ns)).saturating_sub(self.taken)
+                self.share.count_in(schedule.due(now_ns)).saturating_sub(self.written + self.given_up)
             }
-            Pace::Closed { .. } | Pace::Granted { .. } => waiting,
+            Pace::Closed { .. } | Pace::Granted { .. } => {
+                self.retry.iter().map(|batch| u64::from(batch.count)).sum()
+            }
         }
     }
 
@@ -370,7 +381,18 @@ mod tests {
         assert_eq!(batch.count, 500);
         assert_eq!(pace.intended_ns(&feed.share, &batch, 0), 0);
         assert_eq!(pace.intended_ns(&feed.share, &batch, 499), 499 * MS);
-        assert_eq!(feed.backlog(&pace, 2000 * MS), 1501);
+    }
+
+    #[test]
+    fn records_stay_in_the_backlog_until_they_are_written_or_given_up() {
+        let pace = open(1000.0, 0, 1);
+        let mut feed = Feed::new(Share::new(1, vec![0]));
+        let [first, second] = [(); 2].map(|()| ready(feed.next(&pace, 1000 * MS, |_| 500, false)));
+        assert_eq!(feed.backlog(&pace, 1000 * MS), 1000);
+        feed.settle(&first);
+        assert_eq!(feed.backlog(&pace, 1000 * MS), 500);
+        feed.give_up(&second);
+        assert_eq!(feed.backlog(&pace, 1000 * MS), 0);
     }
 
     #[test]
@@ -418,6 +440,7 @@ mod tests {
         let batch = ready(feed.next(&pace, 999 * MS, |_| 2000, false));
         assert_eq!(batch.count, 1000);
         assert_eq!(feed.next(&pace, 999 * MS, |_| 2000, false), Next::Finished);
+        feed.settle(&batch);
         assert_eq!(feed.backlog(&pace, 5000 * MS), 0);
     }
 
@@ -463,10 +486,11 @@ mod tests {
         assert_eq!(feed.next(&pace, 0, room, false), Next::At(MS), "full with the second record");
         let first = ready(feed.next(&pace, 4 * MS, room, false));
         assert_eq!(first.count, 2);
-        assert_eq!(ready(feed.next(&pace, 4 * MS, room, false)).count, 2);
+        let second = ready(feed.next(&pace, 4 * MS, room, false));
+        assert_eq!(second.count, 2);
         assert_eq!(feed.next(&pace, 4 * MS, room, false), Next::At(9 * MS));
         feed.settle(&first);
-        feed.give_up();
+        feed.give_up(&second);
         assert_eq!(feed.written(), 2);
     }
 
@@ -479,7 +503,7 @@ mod tests {
         let again = ready(feed.next(&pace, 900 * MS, |_| 5000, false));
         let in_flight = ready(feed.next(&pace, 900 * MS, |_| 5000, false));
         feed.settle(&written);
-        feed.give_up();
+        feed.give_up(&refused);
         feed.send_again(again, 2000 * MS);
         assert!(refused.first < again.first && again.first < in_flight.first);
         let Pace::Open { schedule, .. } = &pace else { panic!("an open loop") };

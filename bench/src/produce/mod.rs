@@ -8,6 +8,7 @@
 //! | `lane` | one connection |
 //! | `run` | a producer's life: connections, metadata, the end |
 //! | `parts` | the producers and consumers of one run |
+//! | `sustained` | whether the target rate was sustained |
 //! | `transactions` | producers that write in transactions |
 
 mod feed;
@@ -15,6 +16,7 @@ mod frame;
 mod lane;
 mod parts;
 mod run;
+mod sustained;
 mod transactions;
 mod worker;
 
@@ -38,12 +40,13 @@ use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
 use crate::payload::{Filling, Sizes};
-use crate::report::{Latency, LiveLine, OutputArgs, Report, Transactions};
+use crate::report::{CONSUMER_LAG, Latency, LiveLine, OutputArgs, Report, Transactions};
 use crate::stats::INTERVAL_NS;
 use crate::units::{self, Rate};
 
 use parts::{Left, Part, PartEnd, READING, WRITING};
 use run::{ProducerEnd, ProducerSetup};
+use sustained::Load;
 use transactions::{TransactionArgs, TransactionsEnd};
 
 /// Options of `bench produce`.
@@ -221,6 +224,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         end_ns: args.end_ns(),
         quiet: args.output.quiet,
         sides: &sides,
+        idle_hint: None,
         broker_pids: &args.target.broker_pid,
     };
     let Outcome { collectors, ends, cpu, end_ns, interruption } = crew.run(parts(args, &brokers, &topic))?;
@@ -252,12 +256,17 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     }
     if args.consumers > 0 {
         let lost = acknowledged_and_not_read(&producers, &reading.distinct);
+        // Only a consumer that has reached the log end can tell a lost record from a late one.
+        let is_conclusive = !reading.stopped_early && args.acks != 0;
+        let delay_ns = reading.last_arrival_ns.saturating_sub(last_completion_ns);
         let end_ns = reading.last_arrival_ns.max(end_ns);
         let mut end_to_end =
             reading_report(&collectors[READING], reading, started_unix_ms, end_ns, warmup_ns, true);
         end_to_end.verification = end_to_end.verification.filter(|_| !args.fetch.no_verify);
         if let Some(verification) = &mut end_to_end.verification {
-            verification.settle_lost(lost);
+            let proven = if is_conclusive { lost } else { lost.min(verification.lost) };
+            verification.settle_lost(proven);
+            end_to_end.unfinished = lost - proven;
             if verification.duplicated > 0 && report.retried > 0 && !args.idempotent {
                 end_to_end.remarks.push(
                     "duplicates may be caused by producer retries, because --idempotent is not set"
@@ -265,6 +274,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
                 );
             }
         }
+        add_consumer_lag(&mut end_to_end, delay_ns, &args.fetch);
         report.end_to_end = Some(Box::new(end_to_end));
     }
     report.transactions = transactions_of(&producers, report.seconds);
@@ -284,13 +294,23 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         )),
         Rate::PerSecond(rate) => {
             report.target_rate = Some(rate);
-            if report.final_backlog as f64 > rate * 0.1 {
+            let gave_up = producers.iter().map(|end| end.gave_up).sum();
+            let is_sustained = load(args, &report, rate, topic.partitions.len(), gave_up).is_sustained();
+            // Without acknowledgments, socket buffers can hide a backlog of several megabytes.
+            let is_known = end_ns > warmup_ns && (args.acks != 0 || !is_sustained);
+            report.sustained = is_known.then_some(is_sustained);
+            if report.sustained == Some(false) {
                 report.remarks.push(format!(
-                    "NOT SUSTAINED: backlog of {} records at the end of the run; latency grows with the run's duration",
-                    units::count(report.final_backlog as f64)
+                    "NOT SUSTAINED: {} records were due but not written when the schedule ended; latency depends on the run's duration",
+                    units::count((report.final_backlog + gave_up) as f64)
                 ));
             }
         }
+    }
+    if args.acks == 0 {
+        report.remarks.push(
+            "--acks 0: a record counts when it is written to the socket, so the broker may be slower than these figures".to_owned(),
+        );
     }
     if usize::from(args.consumers) > topic.partitions.len() {
         report.remarks.push(format!("consumers limited to {}, one per partition", topic.partitions.len()));
@@ -299,6 +319,40 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
         report.remarks.push(format!("the topic already existed with {} partitions", topic.partitions.len()));
     }
     Ok(report)
+}
+
+/// The figures that decide whether `target_rate` was sustained.
+fn load(args: &ProduceArgs, report: &Report, target_rate: f64, partitions: usize, gave_up: u64) -> Load {
+    let producers = args.producers() as f64;
+    // A full batch does not linger.
+    let lingering =
+        (target_rate * args.linger_ms / 1e3).min(producers * partitions as f64 * report.records_per_batch);
+    Load {
+        target_rate,
+        seconds: report.seconds - report.drain_seconds,
+        initial_backlog: report.points.iter().rfind(|point| point.warmup).map_or(0, |point| point.backlog),
+        final_backlog: report.final_backlog + gave_up,
+        min_latency_seconds: report.latency.as_ref().map_or(0.0, |latency| latency.min_ns as f64 / 1e9),
+        batched_records: lingering + producers * args.records_at_once(),
+    }
+}
+
+/// Reports how far the run's consumers were behind. Their last record arrived `delay_ns` after the last acknowledgment.
+fn add_consumer_lag(reading: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
+    reading.set_final_backlog(
+        reading.drain_points.iter().map(|point| point.records).sum::<u64>() + reading.unfinished,
+    );
+    if reading.unfinished > 0 {
+        reading.remarks.push(format!(
+            "{CONSUMER_LAG}: {} records had not arrived when the consumers stopped, and are missing from the latencies",
+            units::count(reading.unfinished as f64)
+        ));
+    } else if delay_ns > u64::from(fetch.max_wait_ms) * 1_000_000 + INTERVAL_NS / 10 {
+        reading.remarks.push(format!(
+            "{CONSUMER_LAG}: the last record arrived {} after the last acknowledgment",
+            units::nanos(delay_ns)
+        ));
+    }
 }
 
 /// The run's producers and consumers; they are dealt to the cores in this order.

@@ -213,6 +213,44 @@ fn records_that_a_broker_never_takes_are_in_the_latencies() {
     }
 }
 
+/// 30 % of 1,000 records of 100 bytes per second.
+const SLOW_LINK_BYTES_PER_SECOND: u32 = 30_000;
+
+#[test]
+fn a_slow_link_shows_in_every_figure() {
+    for options in ["--producers 1", "--transactional --transaction-records 100"] {
+        let broker = FakeBroker::start();
+        broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
+        let report = produce(&broker, &format!("--rate 1k --partitions 2 --drain 60s {options}"));
+        let limit = f64::from(SLOW_LINK_BYTES_PER_SECOND);
+        let [second] = report.points[..] else { panic!("{options}: {:?}", report.points) };
+        assert!(second.payload_bytes as f64 <= limit && report.wire_bytes_per_second <= limit, "{report:?}");
+        assert_eq!((report.final_backlog, report.largest_backlog), (1000 - second.records, second.backlog));
+        assert_eq!(report.drain_points.iter().map(|point| point.records).sum::<u64>(), report.final_backlog);
+        assert_eq!((report.records, report.sustained), (1000, Some(false)), "{options}");
+        assert!(report.remarks.iter().any(|remark| remark.starts_with("NOT SUSTAINED")), "{options}");
+        report.verdict().expect("every record was written");
+    }
+}
+
+#[test]
+fn records_that_linger_until_the_end_are_no_overload() {
+    let report = produce(&FakeBroker::start(), "--rate 100 --partitions 1 --linger-ms 60000");
+    assert_eq!((report.records, report.sustained), (100, Some(true)));
+}
+
+#[test]
+fn consumers_that_cannot_read_report_unread_records_instead_of_lost_ones() {
+    let broker = FakeBroker::start();
+    broker.hang_up_on_fetch();
+    let report = produce(&broker, "--rate 100 --partitions 1 --consumers 1 --drain 1s");
+    let reading = report.end_to_end.as_ref().expect("consumers");
+    assert_eq!(reading.verification.as_ref().map(|found| found.lost), Some(0));
+    assert_eq!((reading.unfinished, reading.final_backlog), (report.records, report.records));
+    assert!(reading.errors.contains_key("CONNECTION_LOST"), "{:?}", reading.errors);
+    report.verdict().expect_err("nothing was read");
+}
+
 #[test]
 fn a_closed_loop_sends_full_batches() {
     let broker = FakeBroker::start().with_topic("bench", 2);

@@ -3,7 +3,7 @@
 //! The worker decides what goes into the next request of a connection and what an answer means; the connections themselves are in
 //! `lane`. With transactions, [`Ledger`] decides when records are due and when they count.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 
 use kafka_client::code_text;
 use protocol::compression::{Compression, compress};
@@ -18,7 +18,8 @@ use crate::crew::Seconds;
 use crate::error::{BenchError, CONNECTION_LOST};
 use crate::payload::{BATCH_HEADER_BYTES, BatchFields, Extent, Payload, PayloadPlan, Stamp, finish};
 use crate::signal::Signal;
-use crate::stats::{INTERVAL_NS, Interval};
+use crate::stats::Interval;
+use crate::timeline::Timeline;
 
 /// Kafka's error codes that the producer treats in its own way.
 mod code {
@@ -120,8 +121,7 @@ pub struct Worker {
     pub(super) places: RefCell<Vec<Place>>,
     round: Cell<u64>,
     completed: Cell<u64>,
-    pub(super) current: RefCell<Interval>,
-    seconds: Seconds,
+    timeline: Timeline,
     pub(super) last_completion_ns: Cell<u64>,
     gave_up: Cell<u64>,
     fatal: RefCell<Option<BenchError>>,
@@ -153,8 +153,7 @@ impl Worker {
             places: RefCell::new(places),
             round: Cell::new(0),
             completed: Cell::new(0),
-            current: RefCell::new(Interval::new(0)),
-            seconds,
+            timeline: Timeline::new(seconds),
             last_completion_ns: Cell::new(0),
             gave_up: Cell::new(0),
             fatal: RefCell::new(None),
@@ -340,7 +339,7 @@ impl Worker {
             code::NONE | code::DUPLICATE_SEQUENCE_NUMBER => self.complete(entry),
             error_code => {
                 let error = ErrorCode(error_code);
-                self.current.borrow_mut().count_error(error.name(), u64::from(entry.batch.count));
+                self.interval().count_error(error.name(), u64::from(entry.batch.count));
                 // Behind a batch that failed, an idempotent producer's later ones are out of order until it is sent again.
                 let order = error_code == code::OUT_OF_ORDER_SEQUENCE_NUMBER && self.plan.producer.is_some();
                 if error.is_retriable() || order {
@@ -356,7 +355,7 @@ impl Worker {
     /// The connection is gone: what was in flight on it must be sent again.
     pub fn connection_lost(&self, sent: &[Sent]) {
         for entry in sent {
-            self.current.borrow_mut().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
+            self.interval().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
             self.send_again(entry);
         }
         self.refresh.raise();
@@ -375,7 +374,7 @@ impl Worker {
 
     /// A connection had to be made again.
     pub fn count_reconnect(&self) {
-        self.current.borrow_mut().reconnects += 1;
+        self.interval().reconnects += 1;
     }
 
     fn send_again(&self, entry: &Sent) {
@@ -383,7 +382,7 @@ impl Worker {
         if failures >= MOST_RETRIES {
             return self.give_up(entry, "too many retries");
         }
-        self.current.borrow_mut().retried += u64::from(entry.batch.count);
+        self.interval().retried += u64::from(entry.batch.count);
         let not_before = self.clock.now_ns() + RETRY_BACKOFF_NS;
         self.slots.borrow_mut()[entry.slot].feed.send_again(entry.batch, not_before);
         let place = &mut self.places.borrow_mut()[entry.slot];
@@ -392,7 +391,7 @@ impl Worker {
 
     fn give_up(&self, entry: &Sent, why: &str) {
         let mut slots = self.slots.borrow_mut();
-        slots[entry.slot].feed.give_up();
+        slots[entry.slot].feed.give_up(&entry.batch);
         self.gave_up.set(self.gave_up.get() + u64::from(entry.batch.count));
         if self.plan.producer.is_some() {
             // The sequence has a gap now: whatever follows would be refused.
@@ -403,7 +402,7 @@ impl Worker {
 
     fn complete(&self, entry: &Sent) {
         let now = self.clock.now_ns();
-        self.roll(now);
+        let mut current = self.interval_at(now);
         self.last_completion_ns.set(now);
         let mut slots = self.slots.borrow_mut();
         let feed = &mut slots[entry.slot].feed;
@@ -412,8 +411,6 @@ impl Worker {
         if let Some(ledger) = &self.ledger {
             return ledger.acknowledged(batch.count, entry.payload_bytes, entry.wire_bytes);
         }
-        let mut current = self.current.borrow_mut();
-        let in_warmup = current.second * INTERVAL_NS < self.plan.warmup_ns;
         match batch.closed_loop_ns {
             Some(sent) => {
                 current.latency.saturating_record_n(now.saturating_sub(sent), u64::from(batch.count))
@@ -422,10 +419,7 @@ impl Worker {
                 let pace = self.pace.get();
                 for number in 0..batch.count {
                     let intended = pace.intended_ns(&feed.share, batch, number);
-                    // A record of the warm-up that completes late must not stain the measured seconds.
-                    if in_warmup || intended >= self.plan.warmup_ns {
-                        current.latency.saturating_record(now.saturating_sub(intended));
-                    }
+                    self.record_latency(&mut current, intended, now);
                 }
             }
         }
@@ -436,9 +430,30 @@ impl Worker {
         current.wire_bytes += entry.wire_bytes as u64;
     }
 
+    /// Records the latency of what was due at `intended_ns` and has completed at `now_ns`.
+    #[inline]
+    pub(super) fn record_latency(&self, interval: &mut Interval, intended_ns: u64, now_ns: u64) {
+        let latency_ns = now_ns.saturating_sub(intended_ns);
+        if intended_ns >= self.plan.warmup_ns {
+            interval.latency.saturating_record(latency_ns);
+        } else {
+            interval.record_warmup_latency(latency_ns);
+        }
+    }
+
     fn count_request(&self) {
-        self.roll(self.clock.now_ns());
-        self.current.borrow_mut().requests += 1;
+        self.interval().requests += 1;
+    }
+
+    /// The interval in which an event counts that happens now.
+    pub(super) fn interval(&self) -> RefMut<'_, Interval> {
+        self.interval_at(self.clock.now_ns())
+    }
+
+    /// Call it before an event changes the backlog.
+    pub(super) fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
+        self.roll(now_ns);
+        self.timeline.current()
     }
 
     /// When the run ends.
@@ -448,7 +463,7 @@ impl Worker {
 
     /// The run may have been interrupted: then it ends earlier, and nothing waits for records that are not due any more. True if it has just been.
     pub fn heed_interruption(&self) -> bool {
-        let end_ns = self.seconds.end_ns();
+        let end_ns = self.timeline.end_ns();
         if end_ns == self.end_ns.replace(end_ns) {
             return false;
         }
@@ -459,24 +474,13 @@ impl Worker {
 
     /// Hands over the seconds that are past at `now_ns`.
     pub fn roll(&self, now_ns: u64) {
-        let second = (now_ns / INTERVAL_NS).min(self.seconds.last());
-        while self.current.borrow().second < second {
-            self.hand_over();
-        }
-    }
-
-    fn hand_over(&self) {
-        let second = self.current.borrow().second;
-        let mut past = self.current.replace(Interval::new(second + 1));
-        past.backlog = self.backlog((second + 1) * INTERVAL_NS);
-        self.seconds.hand_over(past);
+        self.timeline.roll_with_backlog(now_ns, |at_ns| self.backlog(at_ns));
     }
 
     /// Hands over the last second, together with how long what was never answered has waited until `end_ns`.
     pub fn finish(&self, end_ns: u64) {
-        self.roll(u64::MAX);
         {
-            let mut current = self.current.borrow_mut();
+            let mut current = self.interval_at(end_ns);
             let Interval { latency, lower_bounds, .. } = &mut *current;
             let (pace, from_ns) = (self.pace.get(), self.plan.warmup_ns);
             *lower_bounds += match &self.ledger {
@@ -487,7 +491,7 @@ impl Worker {
                 }
             };
         }
-        self.hand_over();
+        self.timeline.finish(end_ns, self.backlog(end_ns));
     }
 
     fn backlog(&self, now_ns: u64) -> u64 {

@@ -40,18 +40,20 @@ fn charts(report: &Report) -> Vec<Chart<'static>> {
     let reading = report.end_to_end.as_deref();
     // With the run's own consumers, each chart of throughput has a line for either side.
     let both = |value: fn(&Point) -> f64| match reading {
-        None => vec![line("completed", report, value)],
-        Some(reading) => vec![line("produced", report, value), line("consumed", reading, value)],
+        None => vec![rate("completed", report, value)],
+        Some(reading) => vec![rate("produced", report, value), rate("consumed", reading, value)],
     };
-    let mut charts = vec![
-        over_time("Records per second", both(|p| p.records as f64), Scale::Linear, units::count),
-        over_time(
+    let has_records = report.unit == "records";
+    let title = if has_records { "Records per second" } else { "Commits per second" };
+    let mut charts = vec![over_time(title, both(|p| p.records as f64), Scale::Linear, units::count)];
+    if has_records {
+        charts.push(over_time(
             "Payload throughput (keys and values)",
             both(|p| p.payload_bytes as f64),
             Scale::Linear,
             units::bytes_per_second,
-        ),
-    ];
+        ));
+    }
     let title = if report.target_rate.is_some() {
         "Produce latency over time (scheduled send to acknowledgment)"
     } else {
@@ -78,7 +80,7 @@ fn charts(report: &Report) -> Vec<Chart<'static>> {
     if report.target_rate.is_some() {
         let backlog = vec![line("backlog", report, |p| p.backlog as f64)];
         charts.push(over_time(
-            "Backlog (records scheduled but not yet sent)",
+            "Backlog (records due but not yet acknowledged)",
             backlog,
             Scale::Linear,
             units::count,
@@ -92,7 +94,18 @@ fn nanos(value: f64) -> String {
 }
 
 fn line(name: &str, report: &Report, value: fn(&Point) -> f64) -> Series {
-    let points = report.points.iter().map(|point| ((point.second + 1) as f64, value(point))).collect();
+    let points = report.points.iter().chain(&report.drain_points);
+    Series {
+        name: name.to_owned(),
+        points: points.map(|point| (point.end_seconds(), value(point))).collect(),
+    }
+}
+
+/// A count per second. Leaves out short points at the end, in which one batch would be an enormous rate.
+fn rate(name: &str, report: &Report, count: fn(&Point) -> f64) -> Series {
+    let is_long_enough = |point: &&Point| point.seconds >= 0.5 || (point.second == 0 && point.seconds > 0.0);
+    let points = report.points.iter().chain(&report.drain_points).filter(is_long_enough);
+    let points = points.map(|point| (point.end_seconds(), count(point) / point.seconds)).collect();
     Series { name: name.to_owned(), points }
 }
 
@@ -113,7 +126,7 @@ fn latency_over_time(title: &'static str, report: &Report) -> Chart<'static> {
         line("p99.9", report, |p| p.p999_ns as f64),
         line("max", report, |p| p.max_ns as f64),
     ];
-    // Seconds in which no latency was measured, as those of the warm-up at consumers.
+    // Seconds in which no latency was measured.
     series.iter_mut().for_each(|series| series.points.retain(|(_, nanos)| *nanos > 0.0));
     over_time(title, series, Scale::Log, nanos)
 }
@@ -152,6 +165,18 @@ mod tests {
         {
             assert!(page.contains(part), "{part} is missing");
         }
+    }
+
+    #[test]
+    fn a_constant_rate_is_a_flat_line_through_the_drain() {
+        let charts = charts(&super::super::tests::drained());
+        assert_eq!(charts[0].series[0].points, [(1.0, 300.0), (1.5, 300.0), (2.5, 300.0)]);
+    }
+
+    #[test]
+    fn commits_are_not_called_records() {
+        let page = page(&Report { unit: "commits", ..super::super::tests::drained() });
+        assert!(page.contains("Commits per second") && !page.contains("Payload throughput"));
     }
 
     #[test]

@@ -21,6 +21,11 @@ use crate::{terminal, units};
 
 pub use hgrm::write_hgrm;
 
+/// The start of the remark on an interrupted run. `bench compare` repeats it.
+pub const INTERRUPTED: &str = "interrupted";
+/// The start of the remark on consumers that fell behind. `bench compare` repeats it.
+pub const CONSUMER_LAG: &str = "consumer lag";
+
 /// Where a run's results go besides the terminal.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Output")]
@@ -146,10 +151,14 @@ pub struct Report {
     pub started_unix_ms: u64,
     /// The settings of the run by option name.
     pub settings: BTreeMap<&'static str, String>,
-    /// Seconds counted, without the warm-up.
+    /// Seconds counted, from the end of the warm-up to the end of the schedule or the last completion, whichever is later.
     pub seconds: f64,
+    /// The part of `seconds` after the end of the schedule.
+    pub drain_seconds: f64,
     /// Records per second that were asked for, if the run was an open loop.
     pub target_rate: Option<f64>,
+    /// Whether the target rate was sustained. Absent without one, or if the run cannot tell.
+    pub sustained: Option<bool>,
     /// Records completed.
     pub records: u64,
     /// Records completed per second.
@@ -172,9 +181,9 @@ pub struct Report {
     pub transactions: Option<Transactions>,
     /// How many of the latencies are lower bounds: the records were never answered, or refused for good.
     pub latency_lower_bounds: u64,
-    /// The largest backlog (records due and not sent) at the end of a second.
+    /// The largest backlog (records due and not acknowledged) at the end of a second.
     pub largest_backlog: u64,
-    /// The backlog when the schedule ended.
+    /// The backlog when the schedule ended; for consumers, the records that they had yet to read.
     pub final_backlog: u64,
     /// Records that never completed.
     pub unfinished: u64,
@@ -196,8 +205,10 @@ pub struct Report {
     pub limits: Option<Limits>,
     /// The result against those limits.
     pub shares: Vec<Share>,
-    /// Second by second.
+    /// Second by second, until the end of the schedule.
     pub points: Vec<Point>,
+    /// Second by second, after the end of the schedule.
+    pub drain_points: Vec<Point>,
     /// The whole distribution.
     #[serde(skip)]
     pub histogram: Option<Histogram<u64>>,
@@ -215,6 +226,9 @@ impl Report {
     ) -> Report {
         let total = collector.total();
         let per_second = |value: u64| if seconds > 0.0 { value as f64 / seconds } else { 0.0 };
+        let (drain_points, points): (Vec<Point>, _) =
+            collector.points().iter().partition(|point| point.is_drain);
+        let scheduled_seconds: f64 = collector.measured().map(|point| point.seconds).sum();
         Report {
             command,
             unit: "records",
@@ -222,7 +236,9 @@ impl Report {
             started_unix_ms,
             settings: BTreeMap::new(),
             seconds,
+            drain_seconds: if drain_points.is_empty() { 0.0 } else { (seconds - scheduled_seconds).max(0.0) },
             target_rate: None,
+            sustained: None,
             records: total.records,
             records_per_second: per_second(total.records),
             payload_bytes: total.payload_bytes,
@@ -235,7 +251,7 @@ impl Report {
             transactions: None,
             latency_lower_bounds: total.lower_bounds,
             largest_backlog: collector.largest_backlog(),
-            final_backlog: total.backlog,
+            final_backlog: collector.final_backlog(),
             unfinished: 0,
             errors: total.errors.clone(),
             retried: total.retried,
@@ -246,9 +262,16 @@ impl Report {
             end_to_end: None,
             limits: None,
             shares: Vec::new(),
-            points: collector.points().to_vec(),
+            points,
+            drain_points,
             histogram: with_latency.then(|| total.latency.clone()),
         }
+    }
+
+    /// Sets the backlog of consumers, which is known only at the end.
+    pub fn set_final_backlog(&mut self, records: u64) {
+        self.final_backlog = records;
+        self.largest_backlog = self.largest_backlog.max(records);
     }
 
     /// Adds the limits and what part of them the run reached.
@@ -373,12 +396,18 @@ impl Report {
             Some(format!("{} records were rejected or never acknowledged{}", self.unfinished, names()))
         } else if refused > 0 {
             Some(format!("{refused} commits were rejected or got no response{}", names()))
+        } else if self.records == 0 && self.settings.get("from").is_some_and(|from| from == "tail") {
+            Some(format!(
+                "no records were measured{}; to read existing records, use --from beginning",
+                names()
+            ))
         } else if self.records == 0 {
             Some(format!("no {} were measured{}", self.unit, names()))
         } else if reading.is_some_and(|reading| reading.records == 0) {
             Some("the consumers received no records".to_owned())
         } else {
-            None
+            let unread = reading.map(|reading| reading.unfinished).filter(|unread| *unread > 0)?;
+            Some(format!("{unread} records had not reached the consumers when they stopped"))
         }
     }
 
@@ -435,20 +464,24 @@ pub struct LiveLine {
 }
 
 impl LiveLine {
-    /// The line for one second.
+    /// The line for one point. A part of a second shows counts, because one late batch would be an enormous rate.
     pub fn text(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
-        let mut line = format!(
-            "{:>4} s{}  {}{:>8} {}/s",
-            point.second + 1,
-            if point.warmup { " warm-up" } else { "" },
-            self.name,
-            units::count(point.records as f64),
-            self.unit
-        );
-        if point.payload_bytes > 0 {
-            line += &format!("  {:>10}", units::bytes_per_second(point.payload_bytes as f64));
+        let phase = match point {
+            Point { warmup: true, .. } => " warm-up",
+            Point { is_drain: true, .. } => " drain",
+            _ => "",
+        };
+        let (end, records) =
+            ((point.end_seconds() * 10.0).round() / 10.0, units::count(point.records as f64));
+        let mut line = format!("{end:>4} s{phase}  {}{records:>8} {}", self.name, self.unit);
+        if !point.is_whole() {
+            line += &format!(" in {}", units::nanos((point.seconds * 1e9) as u64));
+        } else if point.payload_bytes > 0 {
+            line += &format!("/s  {:>10}", units::bytes_per_second(point.payload_bytes as f64));
+        } else {
+            line += "/s";
         }
-        // The largest is 0 when nothing was measured, as consumers do during the warm-up.
+        // The largest is 0 when nothing was measured.
         if self.latency && point.max_ns > 0 {
             line += &format!(
                 "  p50 {:>8}  p99 {:>8}  p99.9 {:>8}  max {:>8}",
@@ -493,6 +526,30 @@ pub(crate) mod tests {
         report.target_rate = Some(1000.0);
         report.settings.insert("topic", "a <topic> & more".to_owned());
         report
+    }
+
+    /// A server that completes 300 records per second, in a schedule of 1.5 s and a drain of 1.01 s.
+    pub(crate) fn drained() -> Report {
+        let mut collector = Collector::new(1, 0);
+        let intervals = [(0, 1000, 300), (1000, 500, 150), (1500, 1000, 300), (2500, 10, 100)];
+        for (second, (start_ms, duration_ms, records)) in (0..).zip(intervals) {
+            let (start_ns, duration_ns) = (start_ms * 1_000_000, duration_ms * 1_000_000);
+            let is_drain = start_ms >= 1500;
+            collector.deliver(Interval { start_ns, duration_ns, is_drain, records, ..Interval::new(second) });
+        }
+        Report::new("produce", 0, &collector, 2.51, true)
+    }
+
+    #[test]
+    fn the_drain_and_parts_of_seconds_are_shown_as_such() {
+        let report = drained();
+        let live = LiveLine { name: "", unit: "rec", latency: true };
+        let text =
+            |point| live.text(point, &BTreeMap::new()).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(text(&report.points[1]), "1.5 s 150 rec in 500 ms");
+        assert_eq!(text(&report.drain_points[0]), "2.5 s drain 300 rec/s");
+        let table = table::render(&report);
+        assert!(table.contains("850 in 2.5 s, including a drain of 1.0 s"), "{table}");
     }
 
     #[test]
@@ -611,6 +668,9 @@ pub(crate) mod tests {
         let mut report = sample();
         report.end_to_end = Some(Box::new(Report { records: 0, ..sample() }));
         assert!(verdict(&report).expect_err("unread").contains("consumers received no records"));
+
+        report.end_to_end = Some(Box::new(Report { unfinished: 7, ..sample() }));
+        assert!(verdict(&report).expect_err("behind").contains("7 records had not reached the consumers"));
 
         let mut report = Report { command: "commits", unit: "commits", ..sample() };
         assert!(

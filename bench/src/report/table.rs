@@ -28,7 +28,11 @@ fn rows(report: &Report, out: &mut String) {
         None => String::new(),
     };
     let unit = report.unit;
-    row(unit, format!("{} in {:.1} s", report.records, report.seconds));
+    let drain = match report.drain_seconds {
+        seconds if seconds >= 0.1 => format!(", including a drain of {seconds:.1} s"),
+        _ => String::new(),
+    };
+    row(unit, format!("{} in {:.1} s{drain}", report.records, report.seconds));
     let short = if unit == "records" { "rec" } else { unit };
     row("rate", format!("{} {short}/s{offered}", units::count(report.records_per_second)));
     if unit == "records" {
@@ -95,7 +99,8 @@ fn rows(report: &Report, out: &mut String) {
         );
     }
     if report.unfinished > 0 {
-        row("unacknowledged", format!("{} {unit}", report.unfinished));
+        let name = if report.command == "consume" { "unread" } else { "unacknowledged" };
+        row(name, format!("{} {unit}", report.unfinished));
     }
     if report.retried > 0 {
         row("retried", format!("{} {unit}", report.retried));

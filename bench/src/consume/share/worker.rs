@@ -1,6 +1,6 @@
 //! The share consumers of one core. They have common histograms, so that many consumers cost little more than one.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -24,6 +24,7 @@ use crate::crew::{Seconds, Worker};
 use crate::error::{BenchError, counted_name};
 use crate::payload;
 use crate::stats::{INTERVAL_NS, Interval, new_histogram};
+use crate::timeline::Timeline;
 
 /// How often the end of the run is checked.
 const TICK_NS: u64 = INTERVAL_NS / 10;
@@ -95,7 +96,7 @@ impl Worker for ShareWorker {
             warmup_ns: plan.args.warmup_seconds() * INTERVAL_NS,
             plan,
             clock,
-            interval: RefCell::new(Interval::new(0)),
+            timeline: Timeline::new(seconds),
             end: RefCell::new(end),
             is_stopping: Cell::new(false),
         });
@@ -103,7 +104,7 @@ impl Worker for ShareWorker {
         let spawn =
             |(client, consumer)| broker_runtime::spawn_task(Rc::clone(&core).consume(client, consumer));
         let tasks: Vec<_> = members.into_iter().map(spawn).collect();
-        let supervised = core.supervise(&seconds).await;
+        let supervised = core.supervise().await;
         core.is_stopping.set(true);
         join_all(tasks).await.into_iter().collect::<Result<(), _>>().and(supervised)?;
         Ok(Rc::into_inner(core).expect("the consumers have ended").end.into_inner())
@@ -114,37 +115,41 @@ struct Core {
     plan: Arc<Plan>,
     clock: Clock,
     warmup_ns: u64,
-    interval: RefCell<Interval>,
+    timeline: Timeline,
     end: RefCell<ShareEnd>,
     is_stopping: Cell<bool>,
 }
 
 impl Core {
     /// Hands over the seconds until the run is over.
-    async fn supervise(&self, seconds: &Seconds) -> Result<(), BenchError> {
+    async fn supervise(&self) -> Result<(), BenchError> {
         let args = &self.plan.args;
         let client = self.plan.brokers.client_with_retry_timeout(Duration::ZERO);
-        let (mut cpu_from, mut second) = (CpuMark::now(&args.target.broker_pid), 0);
-        while self.clock.now_ns() < seconds.end_ns()
+        let (mut cpu_from, mut is_warm) = (CpuMark::now(&args.target.broker_pid), self.warmup_ns == 0);
+        while self.clock.now_ns() < self.timeline.end_ns()
             && !self.is_stopping.get()
             && !self.end.borrow().is_drained
         {
             let next_tick = (self.clock.now_ns() / TICK_NS + 1) * TICK_NS;
-            broker_runtime::sleep(self.clock.until(next_tick.min(seconds.end_ns()))).await;
-            while second < (self.clock.now_ns() / INTERVAL_NS).min(seconds.last()) {
-                second += 1;
-                seconds.hand_over(self.interval.replace(Interval::new(second)));
-                if second == args.warmup_seconds() {
-                    cpu_from = CpuMark::now(&args.target.broker_pid);
-                }
+            broker_runtime::sleep(self.clock.until(next_tick.min(self.timeline.end_ns()))).await;
+            let now_ns = self.clock.now_ns();
+            self.timeline.roll(now_ns);
+            if !is_warm && now_ns >= self.warmup_ns {
+                (cpu_from, is_warm) = (CpuMark::now(&args.target.broker_pid), true);
             }
             if args.from == Start::Beginning {
                 self.check_drained(&client).await?;
             }
         }
         self.end.borrow_mut().cpu = CpuMark::now(&args.target.broker_pid).since(&cpu_from);
-        seconds.hand_over(self.interval.replace(Interval::new(second)));
+        self.timeline.finish(self.clock.now_ns(), 0);
         Ok(())
+    }
+
+    /// The interval in which an event counts that happens at `now_ns`.
+    fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
+        self.timeline.roll(now_ns);
+        self.timeline.current()
     }
 
     async fn check_drained(&self, client: &Client) -> Result<(), BenchError> {
@@ -173,7 +178,7 @@ impl Core {
         while result.is_ok() && !self.is_stopping.get() {
             let reconnects = consumer.reconnects();
             result = self.fetch_and_accept(&client, &mut consumer).await;
-            self.interval.borrow_mut().reconnects += consumer.reconnects() - reconnects;
+            self.timeline.current().reconnects += consumer.reconnects() - reconnects;
         }
         self.is_stopping.set(true);
         self.end.borrow_mut().has_reconnected |= consumer.reconnects() > 0;
@@ -213,7 +218,7 @@ impl Core {
             Some(stamp) if stamp.intended_unix_ns < self.clock.unix_ns(0) => return,
             Some(stamp) => {
                 let latency_ns = self.clock.unix_ns(arrived_ns).saturating_sub(stamp.intended_unix_ns);
-                self.interval.borrow_mut().latency.saturating_record(latency_ns);
+                self.interval_at(arrived_ns).latency.saturating_record(latency_ns);
             }
         }
         delivery.count(acquired);
@@ -225,8 +230,8 @@ impl Core {
         sent_ns: u64,
         acknowledged: Result<(), ClientError>,
     ) -> Result<(), ClientError> {
-        let (now_ns, mut end, mut interval) =
-            (self.clock.now_ns(), self.end.borrow_mut(), self.interval.borrow_mut());
+        let now_ns = self.clock.now_ns();
+        let (mut end, mut interval) = (self.end.borrow_mut(), self.interval_at(now_ns));
         let mut ledger = self.plan.ledger.lock().expect("no worker panics");
         for (sequence, numbers) in &delivery.numbers {
             ledger.add(*sequence, numbers, acknowledged.is_ok(), &mut end.consumed.verification);

@@ -117,7 +117,7 @@ impl Ledger {
         interval.wire_bytes += wire_bytes;
     }
 
-    /// Records of transactions that are due at `now_ns` and have not begun.
+    /// Records of transactions that are due at `now_ns` and have not ended.
     pub fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
         self.records * self.feed.borrow().backlog(pace, now_ns)
     }

@@ -13,7 +13,6 @@ use super::{TransactionArgs, is_aborted};
 use crate::client::TransactionalProducer;
 use crate::error::{BenchError, counted_name};
 use crate::signal::Signal;
-use crate::stats::INTERVAL_NS;
 
 /// An interrupted run is noticed within this time.
 const TICK: Duration = Duration::from_millis(100);
@@ -63,7 +62,7 @@ async fn write_one(
     let began_ns = worker.clock.now_ns();
     let is_aborted = is_aborted(transaction.first, args.abort_percent);
     let grants = worker.deal(ledger.records_of(transaction));
-    let count_retry = |error: &ClientError| worker.current.borrow_mut().count_error(counted_name(error), 1);
+    let count_retry = |error: &ClientError| worker.interval().count_error(counted_name(error), 1);
     producer.add_partitions(&worker.plan.request.topic, &worker.partitions_of(&grants), count_retry).await?;
     worker.grant(&grants, is_aborted);
     wake();
@@ -108,18 +107,16 @@ impl Worker {
     /// A transaction has ended just now.
     fn settle(&self, ledger: &Ledger, transaction: &Batch, grants: &[Grant], steps: &Steps) {
         let now = self.clock.now_ns();
-        self.roll(now);
+        let mut current = self.interval_at(now);
         self.last_completion_ns.set(now);
         for (number, records) in grants {
             self.slots.borrow_mut()[*number].numbering.settle(*records);
         }
-        let mut current = self.current.borrow_mut();
         ledger.settle(transaction, &mut current);
-        let in_warmup = current.second * INTERVAL_NS < self.plan.warmup_ns;
-        if !steps.is_aborted && (in_warmup || ledger.begun_ns() >= self.plan.warmup_ns) {
-            current.latency.saturating_record(now.saturating_sub(ledger.begun_ns()));
+        if !steps.is_aborted {
+            self.record_latency(&mut current, ledger.begun_ns(), now);
         }
-        if !in_warmup {
+        if current.start_ns >= self.plan.warmup_ns {
             let mut end = ledger.end.borrow_mut();
             *if steps.is_aborted { &mut end.aborted } else { &mut end.committed } += 1;
             end.writing.saturating_record(steps.written_ns - steps.began_ns);

@@ -1,0 +1,75 @@
+//! Whether a run sustained its target rate: it did unless its backlog grew during the measurement.
+//!
+//! A backlog as such proves nothing. Records that linger or are in flight are part of it, so a distant broker has a large one.
+
+/// The backlog may grow by the records of this many seconds.
+const TOLERANCE_SECONDS: f64 = 0.1;
+/// A smallest latency above this share of the measurement is a stall, not a round trip.
+const ROUND_TRIP_SHARE_MAX: f64 = 0.25;
+
+/// The figures of an open-loop run that decide whether it was sustained.
+#[derive(Debug, Clone, Copy)]
+pub struct Load {
+    /// Records per second.
+    pub target_rate: f64,
+    /// The measured part of the schedule.
+    pub seconds: f64,
+    /// The backlog at the end of the warm-up.
+    pub initial_backlog: u64,
+    /// The backlog at the end of the schedule, plus the records that failed permanently.
+    pub final_backlog: u64,
+    pub min_latency_seconds: f64,
+    /// Records that a producer may hold back or send at once, whatever the broker's speed.
+    pub batched_records: f64,
+}
+
+impl Load {
+    pub fn is_sustained(&self) -> bool {
+        // Without a warm-up, the first round trip adds to the backlog too.
+        let in_flight = self.target_rate * self.min_latency_seconds.min(ROUND_TRIP_SHARE_MAX * self.seconds);
+        let steady = in_flight.max(self.initial_backlog as f64) + self.batched_records;
+        self.final_backlog as f64 <= steady + TOLERANCE_SECONDS * self.target_rate
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEALTHY: Load = Load {
+        target_rate: 1000.0,
+        seconds: 10.0,
+        initial_backlog: 0,
+        final_backlog: 3,
+        min_latency_seconds: 0.001,
+        batched_records: 2.0,
+    };
+
+    #[test]
+    fn a_backlog_that_grows_is_not_sustained() {
+        for (case, load) in [
+            ("30 %", Load { final_backlog: 7000, ..HEALTHY }),
+            ("98 %", Load { final_backlog: 200, ..HEALTHY }),
+            (
+                "90 %",
+                Load { initial_backlog: 6000, final_backlog: 7000, min_latency_seconds: 6.6, ..HEALTHY },
+            ),
+            ("no response", Load { final_backlog: 10_000, min_latency_seconds: 10.0, ..HEALTHY }),
+        ] {
+            assert!(!load.is_sustained(), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_steady_backlog_is_sustained() {
+        for (case, load) in [
+            ("fast broker", HEALTHY),
+            ("distant broker", Load { final_backlog: 320, min_latency_seconds: 0.3, ..HEALTHY }),
+            ("deep pipeline", Load { initial_backlog: 1500, final_backlog: 1550, ..HEALTHY }),
+            ("long linger", Load { final_backlog: 1000, batched_records: 1001.0, ..HEALTHY }),
+            ("low rate", Load { target_rate: 2.0, final_backlog: 1, batched_records: 1.0, ..HEALTHY }),
+        ] {
+            assert!(load.is_sustained(), "{case}");
+        }
+    }
+}
