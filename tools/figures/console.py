@@ -40,7 +40,7 @@ def click(broker: Broker, enough: threading.Event) -> float:
 def console(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Produce latency of 1 KiB records at 1,000/s with 10,000 topics and 1,000 groups, with the console idle and at 5 page loads per second."""
     paced = ["--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "1", "--duration", "8s", "--warmup", "1s"]
-    with machine.broker("--memory", "1G") as broker, ThreadPoolExecutor(1) as pool:
+    with machine.broker() as broker, ThreadPoolExecutor(1) as pool:
         fill(broker)
         figures.latency("1 KiB at 1,000/s, console idle", broker.bench("produce", *paced))
         enough = threading.Event()

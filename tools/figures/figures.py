@@ -99,7 +99,7 @@ def mean_commit_ms(before, after):
 def latency(machine, figures, options):
     """Produce latency of 1 KiB records at 1,000/s with acks=all and fsync, on 1 to 10,000 partitions."""
     paced = ["--rate", "1k", "--size", "1KiB", "--linger-ms", "0"]
-    with machine.broker("--memory", "1G") as broker:
+    with machine.broker() as broker:
         for partitions, seconds in ((1, "5s"), (100, "5s"), (1000, "5s"), (10000, "6s")):
             before = broker.metrics()
             result = broker.bench("produce", *paced, "--topic", f"l{partitions}", "--partitions", str(partitions), "--duration", seconds, "--warmup", "2s")
@@ -113,7 +113,7 @@ def latency(machine, figures, options):
                 figures.amplification(name, before, broker.metrics())
     # A client that spins leaves nothing of its core to the disk's interrupts, wherever these are handled; so it is tried on either core.
     for broker_cores, client_cores in ((machine.broker_cores, machine.client_cores), (machine.client_cores, machine.broker_cores)):
-        with machine.broker("--memory", "1G", cores=broker_cores) as broker:
+        with machine.broker(cores=broker_cores) as broker:
             spinning = broker.bench("produce", *paced, "--topic", "l1", "--partitions", "1", "--duration", "5s", "--warmup", "1s", "--spin", cores=client_cores)
             figures.latency(f"1 KiB at 1,000/s, 1 partition, busy-polling client on core {client_cores}", spinning)
 
@@ -122,7 +122,7 @@ def throughput(machine, figures, options):
     """Maximum produce throughput with large and small batches, and fetch throughput from disk."""
     limits = machine.limits()
     for connections in (1, 2, 4):
-        with machine.broker("--memory", "1G") as broker:
+        with machine.broker() as broker:
             before = broker.metrics()
             result = broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "900KiB", "--partitions", "8", "--connections", str(connections), "--duration", "5s", "--warmup", "1s")
             name = f"max produce throughput, 900 KiB batches, connections: {connections}"
@@ -132,11 +132,11 @@ def throughput(machine, figures, options):
                 figures.amplification(name, before, broker.metrics())
                 for turn in ("fetch from disk with verification", "fetch from disk with verification, second pass"):
                     figures.throughput(turn, broker.bench("consume", "--from", "beginning"), limits["disk_read_bytes_per_second"], "the direct read limit")
-    with machine.broker("--memory", "1G") as broker:
+    with machine.broker() as broker:
         before = broker.metrics()
         result = broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "64KiB", "--partitions", "8", "--connections", "2", "--duration", "10s", "--warmup", "1s")
         figures.throughput("max produce throughput, 64 KiB batches", result)
-        rates = [point["payload_bytes"] for point in result["points"] if not point["warmup"]][:-1]
+        rates = [point["payload_bytes"] for point in result["points"] if not point["warmup"]]
         figures.add("max produce throughput, 64 KiB batches: ratio of slowest to fastest second", min(rates) / max(rates), "")
         figures.add("max produce throughput, 64 KiB batches: max latency", result["latency"]["max_ns"] / MS, "ms")
         figures.amplification("max produce throughput, 64 KiB batches", before, broker.metrics())
@@ -150,7 +150,7 @@ def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -
     # Until each partition has filled three segments.
     warmup = 2 + round(4 * 3 * segment_bytes / limits["segments_bytes_per_second"])
     for name, recycle_ms in (("recycled", 300_000), ("new", 0)):
-        with machine.broker("--memory", "1G", "--set", "log_retention_check_interval_ms=1000", "--set", f"log_segment_recycle_ms={recycle_ms}") as broker:
+        with machine.broker("--set", "log_retention_check_interval_ms=1000", "--set", f"log_segment_recycle_ms={recycle_ms}") as broker:
             broker.ask("topics", {"name": "r", "partitions": 4, "configs": {"segment.bytes": segment_bytes, "retention.bytes": segment_bytes}})
             result = broker.bench("produce", *load, "--duration", "10s", "--warmup", f"{warmup}s")
             figures.throughput(f"max produce throughput with retention, {name} segments", result, journal_limit(limits), "the journal limit")
@@ -171,15 +171,14 @@ def million(machine, figures, options):
     load = ["--size", "100", "--partitions", "16", "--topic", "m"]
     with Discard(machine) as discard:
         figures.latency("1 M/s of 100 B, bench discard", discard.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
-    with machine.broker("--memory", "1G") as broker:
+    with machine.broker() as broker:
         before = broker.metrics()
         figures.latency("1 M/s of 100 B", broker.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
         figures.add("1 M/s of 100 B: mean journal commit time", mean_commit_ms(before, broker.metrics()), "ms")
         kept_up = 1.0
         for rate in (1.5, 2.0, 2.5, 3.0, 3.5, 4.0):
             result = broker.bench("produce", "--rate", f"{rate}M", *load, "--duration", "4s", "--warmup", "1s")
-            # What waits at the end is less than what comes in a tenth of a second.
-            if result["final_backlog"] > rate * 1e5 or result["records_per_second"] < 0.99e6 * rate:
+            if not result["sustained"] or result["records_per_second"] < 0.99e6 * rate:
                 break
             kept_up = rate
         figures.add("max sustained rate of 100 B records, in steps of 0.5 M/s", kept_up, "M/s")
@@ -192,7 +191,7 @@ def tail(machine, figures, options):
     seconds = f"{options.tail_fill_seconds or max(10, round(12 * disk['disk_read_bytes_per_second'] / disk['segments_bytes_per_second']))}s"
     paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "tail", "--partitions", "1", "--producers", "1", "--consumers", "1", "--duration", "5s", "--warmup", "1s"]
     scan = ["--topic", "scan", "--from", "beginning"]
-    with machine.broker("--memory", "1G") as broker:
+    with machine.broker() as broker:
         filled = broker.bench("produce", "--topic", "scan", "--rate", "max", "--size", "1KiB", "--batch-bytes", "256KiB", "--partitions", "8", "--connections", "4", "--duration", seconds, "--warmup", "0s")
         figures.add("catch-up read size", filled["payload_bytes"] / GB, "GB")
         limits = machine.limits("2k")
@@ -223,7 +222,7 @@ def tail(machine, figures, options):
 def scrub(machine, figures, options):
     """Latency of a producer at 2,000/s with and without a scrub at the default rate. Two brokers alternate, because the disk's p99 drifts within seconds."""
     paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "paced", "--partitions", "1", "--producers", "1", "--duration", "2s", "--warmup", "500ms"]
-    with machine.broker("--memory", "1G", "--set", "log_scrub_bytes_per_second=0") as plain, machine.broker("--memory", "1G", "--set", "log_scrub_interval_ms=1") as scrubbing:
+    with machine.broker("--set", "log_scrub_bytes_per_second=0") as plain, machine.broker("--set", "log_scrub_interval_ms=1") as scrubbing:
         for broker in (plain, scrubbing):
             broker.bench("produce", "--topic", "old", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "512KiB", "--partitions", "1", "--duration", "1s", "--warmup", "0s")
         settle()
@@ -243,11 +242,11 @@ def scrub(machine, figures, options):
 
 def partitions(machine, figures, options):
     """Produce latency with 10,000 active partitions, and the recovery time after kill -9."""
-    with machine.broker("--memory", "1G") as broker:
+    with machine.broker() as broker:
         load = ["--topic", "many", "--partitions", "10000", "--size", "1KiB"]
         result = broker.bench("produce", *load, "--rate", "50k", "--duration", "15s", "--warmup", "0s")
         figures.latency("10,000 partitions, 50,000/s", result)
-        rates = [point["payload_bytes"] for point in result["points"]][1:-1]
+        rates = [point["payload_bytes"] for point in result["points"]][1:]
         figures.add("10,000 partitions, 50,000/s: ratio of slowest to fastest second", min(rates) / max(rates), "")
         figures.add("10,000 partitions: recovery time after kill -9", broker.restart_after_kill(), "s")
 
@@ -256,7 +255,7 @@ def placement(machine, figures, options):
     """Two shards: one partition on the connection's shard (own), one on the other shard (other), and 16 across both (mixed)."""
     cores = f"{machine.broker_cores.split('-')[0]}-{machine.client_cores.split('-')[-1]}"
     wanted = {"own": 2, "other": 2, "mixed": 2}
-    with machine.broker("--memory", "1G", "--set", "connection_moves=false", cores=cores) as broker:
+    with machine.broker("--set", "connection_moves=false", cores=cores) as broker:
         for attempt in range(24):
             if not any(wanted.values()):
                 break
@@ -294,7 +293,7 @@ def kafka(machine, figures, options):
         "300,000/s of 100 B": ["--topic", "small", "--rate", "300k", "--size", "100", "--partitions", "16"],
         "1 M/s of 100 B": ["--topic", "million", "--rate", "1M", "--size", "100", "--partitions", "16"],
     }
-    for name, serve in (("Apache Kafka", lambda: Kafka(machine, options.kafka_jars)), ("this broker", lambda: machine.broker("--memory", "1G"))):
+    for name, serve in (("Apache Kafka", lambda: Kafka(machine, options.kafka_jars)), ("this broker", machine.broker)):
         with serve() as served:
             for arguments in loads.values():
                 served.bench("produce", *arguments, "--duration", "6s", "--warmup", "0s")
@@ -311,16 +310,16 @@ def tls(machine, figures, options):
             figures.add(f"limits: {kind.replace('_', ' ')} {cipher}", limit[f"{kind}_bytes_per_second"] / GB, "GB/s")
     with tempfile.TemporaryDirectory(dir=machine.folder) as folder:
         certificates = Certificates(os.path.join(folder, "certificates"))
-        servers = {"this broker": lambda memory: machine.broker("--memory", memory, certificates=certificates)}
+        servers = {"this broker": lambda *arguments: machine.broker(*arguments, certificates=certificates)}
         if options.kafka_jars:
-            servers["Apache Kafka"] = lambda memory: Kafka(machine, options.kafka_jars, certificates)
+            servers["Apache Kafka"] = lambda *_: Kafka(machine, options.kafka_jars, certificates)
         for name, serve in servers.items():
-            # Before what is measured all memory has been used, and the JVM has compiled what it does often.
-            with serve("1G") as served:
+            # Before what is measured the JVM has compiled what it does often.
+            with serve() as served:
                 served.bench("produce", *produce, "--topic", "first", "--duration", "10s")
                 written = served.bench("produce", *produce, "--topic", "tls", "--duration", "5s")
             # What is read has to be in memory.
-            with serve("6G") as served:
+            with serve("--memory", "6G") as served:
                 served.bench("produce", *produce, "--topic", "tls", "--duration", "3s")
                 for _ in range(4):
                     read = served.bench("consume", "--topic", "tls", "--from", "beginning", "--no-verify", "--connections", "4")
@@ -343,7 +342,7 @@ def transactions(machine, figures, options):
         "50 producers": ["--producers", "50", "--partitions", "1", "--topic", "fifty"],
         "50 producers, 16 partitions": ["--producers", "50", "--partitions", "16", "--topic", "spread"],
     }
-    servers = {"this broker": lambda: machine.broker("--memory", "1G")}
+    servers = {"this broker": machine.broker}
     if options.kafka_jars:
         servers["Apache Kafka"] = lambda: Kafka(machine, options.kafka_jars)
     for name, serve in servers.items():

@@ -46,7 +46,7 @@ def cluster(start: StartNode, size: int) -> Iterator[list[Served]]:
 def start_broker(machine: Machine, secret_file: str, node: int, ports: list[int]) -> Served:
     settings = [f"controller_quorum_voters={voters(ports)}", f"cluster_secret_file={secret_file}", f"default_replication_factor={len(ports)}", "min.insync.replicas=2"]
     clustered = [part for setting in settings for part in ("--set", setting)] if len(ports) > 1 else []
-    broker: Served = machine.broker("--memory", "1G", "--node-id", str(node), *clustered)
+    broker: Served = machine.broker("--node-id", str(node), *clustered)
     return broker
 
 

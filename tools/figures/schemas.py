@@ -136,7 +136,7 @@ def validation(broker: Broker, figures: Any, size: int) -> None:
 
 def schemas(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Lookups and restart with 100,000 schemas, the cost of id validation, and Kafka produce latency under HTTP load. Needs wrk."""
-    with machine.broker("--memory", "1G", "--schema-registry", "127.0.0.1:0", "--http-proxy", "127.0.0.1:0") as broker:
+    with machine.broker("--schema-registry", "127.0.0.1:0", "--http-proxy", "127.0.0.1:0") as broker:
         empty = [restart_seconds(broker) for _ in range(5)]
         import_schemas(broker)
         full = [restart_seconds(broker) for _ in range(5)]

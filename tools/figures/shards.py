@@ -9,8 +9,9 @@ from machine import Broker, Machine, finished, start
 TOPIC_PARTITIONS = 10_000
 
 
-def broker_with(machine: Machine, shards: int, memory: str = "2G") -> Broker:
-    broker: Broker = machine.broker("--memory", memory, "--set", f"shards={shards}", "--set", "journal_file_bytes=16M")
+def broker_with(machine: Machine, shards: int, memory: str | None = "2G") -> Broker:
+    limit = ["--memory", memory] if memory else []
+    broker: Broker = machine.broker(*limit, "--set", f"shards={shards}", "--set", "journal_file_bytes=16M")
     return broker
 
 
@@ -63,7 +64,7 @@ def busy_partitions(machine: Machine, figures: Any, shards: int) -> None:
 
 
 def many_partitions(machine: Machine, figures: Any) -> None:
-    with broker_with(machine, 8, "1G") as broker:
+    with broker_with(machine, 8, memory=None) as broker:
         start_seconds = {}
         for topic in range(1, 11):
             broker.ask("topics", {"name": f"t{topic}", "partitions": TOPIC_PARTITIONS})
