@@ -17,6 +17,7 @@ import time
 from batches import batches
 from certificates import Certificates
 from console import console
+from curve import curve, write_svg
 from fallback import fallback
 from kafka import Kafka
 from machine import Discard, Machine, finished, settle
@@ -372,9 +373,9 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, perf_test, queues, schemas, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
-USUAL = [name for name in SECTIONS if name not in ("kafka", "perf_test", "queues", "schemas", "tiering", "zookeeper")]
+USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "tiering", "zookeeper")]
 
 
 def main():
@@ -384,8 +385,8 @@ def main():
     parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
     parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
     parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, perf_test, queues, schemas, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
-    parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the kafka section")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, curve, perf_test, queues, schemas, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the sections that compare with Kafka")
     parser.add_argument("--perf-test-jars", help="directory with the jars of Kafka's tools, for the perf_test section")
     parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
     parser.add_argument("--zookeeper-classes", help="directory with the compiled load client, for the zookeeper section")
@@ -393,10 +394,13 @@ def main():
     parser.add_argument("--tail-fill-seconds", type=int, help="seconds spent producing the data for the catch-up read [default: 10, more on a disk with slow writes]")
     parser.add_argument("--queue-seconds", type=int, default=15, help="duration of each measurement of the queues section; it also scales the backlogs and the warm-up [default: 15]")
     parser.add_argument("--json", help="also write all values to this JSON file")
+    parser.add_argument("--svg", metavar="FILE", help="draw the medians of the curve section in this SVG file")
     options = parser.parse_args()
     unknown = set(options.only.split(",")) - set(SECTIONS)
     if unknown:
         parser.error(f"--only: unknown section {', '.join(sorted(unknown))}")
+    if options.svg and "curve" not in options.only.split(","):
+        parser.error("--svg requires the curve section: add it to --only")
     figures, machine = Figures(), Machine(options.bin, options.dir, options.broker_cores, options.client_cores)
     try:
         for turn in range(options.turns):
@@ -409,6 +413,8 @@ def main():
         if options.json:
             with open(options.json, "w") as file:
                 json.dump({name: {"unit": figures.units[name], "values": values} for name, values in figures.values.items()}, file, indent=1)
+    if options.svg:
+        write_svg(figures.values, options.svg)
 
 
 main()
