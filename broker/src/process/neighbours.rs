@@ -45,6 +45,8 @@ const COPY: &str = "neighbours";
 const CHROOT: &str = "chroot";
 /// In the folder of a chroot: release 0.2.0 has formed its cluster.
 const AT_ROOT: &str = "at-root";
+/// For the internal listeners of new members.
+const PORTS: std::ops::Range<u16> = 20_000..29_000;
 /// More voters than this make nothing safer on one machine.
 const VOTERS_MAX: usize = 3;
 const ADD_VOTER_VERSION: i16 = 0;
@@ -93,7 +95,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neigh
     let own = neighbours.change(|members| {
         let running = neighbours.announce(&config.data_dir)?;
         if !members.iter().any(|member| member.id == config.node_id) {
-            let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: free_port()? };
+            let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: free_port(members)? };
             let votes = members.is_empty();
             members.push(Member { id: config.node_id, address, votes });
         }
@@ -213,8 +215,19 @@ fn open_folder(folder: &Path, user: u32) -> io::Result<()> {
     Ok(())
 }
 
-fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+/// The port is stored, so it lies below the ephemeral range, in which any connection could take it before a start.
+fn free_port(members: &[Member]) -> io::Result<u16> {
+    let is_free = |port: &u16| {
+        members.iter().all(|member| member.address.port != *port)
+            && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
+    };
+    let skipped = uuid::Uuid::new_v4().as_u128() as usize % PORTS.len();
+    PORTS
+        .cycle()
+        .skip(skipped)
+        .take(PORTS.len())
+        .find(is_free)
+        .ok_or_else(|| io::Error::other(format!("no port in {PORTS:?} is free")))
 }
 
 fn read_members(folder: &Path) -> io::Result<Vec<Member>> {
@@ -365,6 +378,13 @@ pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stored_port_is_never_an_ephemeral_one_or_that_of_a_stopped_member() {
+        let member = |port| Member { id: 0, address: HostPort { host: String::new(), port }, votes: false };
+        let stopped: Vec<_> = PORTS.skip(100).map(member).collect();
+        assert!((PORTS.start..PORTS.start + 100).contains(&free_port(&stopped).unwrap()));
+    }
 
     #[test]
     fn the_first_begins_the_others_follow_and_a_cleaned_folder_is_made_anew() {
