@@ -84,8 +84,10 @@ impl Lane {
             if worker.is_stopped() {
                 return;
             }
-            if let Err(error @ (BenchError::Client(ClientError::Protocol { .. }) | BenchError::Option(_))) =
-                outcome
+            if let Err(
+                error @ (BenchError::Client(ClientError::Protocol { .. } | ClientError::Unencodable { .. })
+                | BenchError::Option(_)),
+            ) = outcome
             {
                 worker.fail(error);
                 return;

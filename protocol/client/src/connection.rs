@@ -240,7 +240,7 @@ impl<S: Stream> Connection<S> {
     async fn write<'m, M: Request<'m>>(&mut self, request: &M, version: i16) -> Result<(), ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = frame::encode_request(self.correlation_id, Some(self.client_id), request, version)
-            .map_err(|error| self.protocol_error(format!("cannot encode {}: {error}", M::NAME)))?;
+            .map_err(|error| ClientError::Unencodable { api: M::NAME, reason: error.to_string() })?;
         self.is_usable = false;
         self.stream.send(frame).await
     }

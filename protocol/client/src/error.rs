@@ -36,7 +36,15 @@ pub enum ClientError {
         /// The cause.
         reason: String,
     },
-    /// A request could not be encoded, or a response is malformed.
+    /// A request has a string or a list that the protocol cannot carry.
+    #[error("cannot encode {api}: {reason}")]
+    Unencodable {
+        /// The request's name.
+        api: &'static str,
+        /// What was too long.
+        reason: String,
+    },
+    /// A response is malformed.
     #[error("Kafka protocol error with {address}: {reason}")]
     Protocol {
         /// The broker's address.

@@ -81,10 +81,7 @@ impl From<ClientError> for Response {
             ClientError::GroupActive { .. } => {
                 Response::error(409, format!("{text}; stop the consumers first"))
             }
-            // The request has a string or a list that the protocol cannot carry.
-            ClientError::Protocol { reason, .. } if reason.starts_with("cannot encode") => {
-                Response::error(400, reason)
-            }
+            ClientError::Unencodable { .. } => Response::error(400, text),
             error if error.is_retriable() => Response::error(503, text),
             _ => Response::error(500, text),
         }

@@ -128,6 +128,7 @@ impl CtlError {
                     _ => 1,
                 },
                 ClientError::Protocol { .. }
+                | ClientError::Unencodable { .. }
                 | ClientError::Unsupported { .. }
                 | ClientError::GroupActive { .. } => 1,
             },
