@@ -34,9 +34,7 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
                 pause = if before > memory_bytes / 8 * 7 { WATCH_INTERVAL_MIN } else { WATCH_INTERVAL };
                 continue;
             }
-            crate::allocator::give_back();
-            // SAFETY: a plain call, allowed at any time from any thread.
-            unsafe { libc::malloc_trim(0) };
+            trim();
             // While it is of no use it is tried less and less often.
             let is_of_use = before.saturating_sub(resident_bytes()) >= memory_bytes / USEFUL_SHARE;
             pause = if is_of_use { WATCH_INTERVAL_MIN } else { (pause * 2).min(WATCH_INTERVAL_MAX) };
@@ -44,6 +42,13 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
     };
     std::thread::Builder::new().name("memory".into()).spawn(watch)?;
     Ok(())
+}
+
+/// Returns the allocator's free memory to the system.
+pub fn trim() {
+    crate::allocator::give_back();
+    // SAFETY: a plain call, allowed at any time from any thread.
+    unsafe { libc::malloc_trim(0) };
 }
 
 /// Memory that the machine, or the control groups if they have less, give this process.

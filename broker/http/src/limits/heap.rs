@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use broker_runtime::memory::resident_bytes;
+use broker_runtime::memory::{resident_bytes, trim};
 
 use super::MEMORY;
 
@@ -26,7 +26,6 @@ pub(super) fn prepare(bytes: usize) {
     }
     LOWEST_BYTES.store(used, Relaxed);
     if resident_bytes() + (bytes + STEP_BYTES) as u64 > NODE_BYTES.load(Relaxed) {
-        // SAFETY: a plain call, allowed at any time from any thread.
-        unsafe { libc::malloc_trim(0) };
+        trim();
     }
 }
