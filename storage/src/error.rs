@@ -58,6 +58,12 @@ impl DiskError {
         self.kind() == io::ErrorKind::NotFound
     }
 
+    /// Whether the file system has no hard links.
+    pub fn is_unsupported_link(&self) -> bool {
+        let codes = [libc::EPERM, libc::EOPNOTSUPP, libc::ENOSYS, libc::EXDEV].map(Some);
+        matches!(self.op, DiskOperation::Other("link")) && codes.contains(&self.source.raw_os_error())
+    }
+
     /// Whether the device could not read the data.
     pub fn is_unreadable(&self) -> bool {
         // XFS and Btrfs report a failed checksum as one of the last two.

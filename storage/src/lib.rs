@@ -9,6 +9,7 @@
 //! | `aborted`, `read_outcome` | what logs and their chunks both return |
 //! | [`disk`] | the [`disk::Disk`] trait; the real disk (direct I/O) and the simulated one |
 //! | [`journal`] | the ring of preallocated files that makes appends of all partitions durable |
+//! | [`retained`] | journal files that are kept instead of being copied, while the disk is saturated |
 //! | [`record_log`] | a small durable log of opaque records with snapshots |
 //! | [`partition`] | one partition's log: segments, indexes, producer state, epochs; append, read, recover, truncate, compact |
 //! | [`store`] | one shard: its partitions over its journal; tail cache, flusher, checkpoints, recovery, retention |
@@ -29,6 +30,7 @@ pub mod planted;
 mod read_outcome;
 pub mod record_log;
 pub mod remote;
+pub mod retained;
 pub mod store;
 pub mod sweep;
 pub mod types;

@@ -62,9 +62,7 @@ impl<D: Disk> RecordLog<D> {
         }
         let file = match disk.open(path, OpenMode::WRITE_DSYNC).await {
             Err(error) if error.is_not_found() => {
-                let (file, layout) =
-                    write_new(&disk, path, &Layout::of_new_file::<&[u8]>(&[], path)?).await?;
-                return Ok((Self::with(disk, path, file, layout), Vec::new()));
+                return Ok((Self::replace::<&[u8]>(disk, path, &[]).await?, Vec::new()));
             }
             opened => opened?,
         };
@@ -80,6 +78,14 @@ impl<D: Disk> RecordLog<D> {
         }
         log.clear_remains(&content).await?;
         Ok((log, records))
+    }
+
+    /// Creates a log with `records` at `path`, durably, in place of any other.
+    pub async fn replace<R: AsRef<[u8]>>(disk: D, path: &Path, records: &[R]) -> Result<Self, StorageError> {
+        let layout = Layout::of_new_file(records, path)?;
+        write_beside(&disk, path, &layout).await?;
+        let (file, layout) = put_in_place(&disk, path, &layout).await?;
+        Ok(Self::with(disk, path, file, layout))
     }
 
     fn with(disk: D, path: &Path, file: D::File, layout: Layout) -> Self {
@@ -210,14 +216,11 @@ impl Layout {
     }
 }
 
-/// Writes a file beside the log, makes it durable and puts it in the log's place.
-async fn write_new<D: Disk>(
-    disk: &D,
-    path: &Path,
-    layout: &Layout,
-) -> Result<(D::File, Layout), StorageError> {
-    write_beside(disk, path, layout).await?;
-    put_in_place(disk, path, layout).await
+/// The records of the log at `path`, which is not changed.
+pub(crate) async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Vec<Bytes>, StorageError> {
+    let file = disk.open(path, OpenMode::READ).await?;
+    let bytes = usize::try_from(file.len().await?).map_err(|_| too_large(path))?;
+    decode_file(path, &file.read_at(0, bytes).await?)
 }
 
 /// Writes the new file under another name.

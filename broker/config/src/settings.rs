@@ -240,8 +240,8 @@ settings! {
     /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data has
     /// been flushed to segments.
     journal_files_max: u32 = 16;
-    /// Whether busy partitions write small batches once, directly to their segments. "auto" does so under load,
-    /// unless the disk is measured to be clearly faster with the journal. "always" and "off" skip the measurement.
+    /// How small batches are written only once. "auto" keeps journal files instead of copying them while the disk is
+    /// saturated. With "always", busy partitions write directly to their segments. "off" writes them twice.
     journal_bypass: JournalBypass = JournalBypass::Auto;
     /// Segment reads, and background writes, that the shards on one disk may have in flight while producers are
     /// active. Higher values favor lagging consumers over produce latency. 0: chosen from the number of shards.

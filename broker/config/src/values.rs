@@ -474,13 +474,13 @@ word_value! {
 }
 
 word_value! {
-    /// When busy partitions write small batches directly to their segments.
+    /// How small batches are written only once.
     JournalBypass {
-        /// Under load, unless the disk is measured to be faster with the journal.
+        /// Journal files are retained while the disk is saturated.
         Auto = "auto",
-        /// Whenever a partition is busy.
+        /// Busy partitions write directly to their segments.
         Always = "always",
-        /// Never.
+        /// They are always written twice.
         Off = "off",
     }
 }

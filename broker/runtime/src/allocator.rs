@@ -5,9 +5,6 @@
 //!
 //! Almost at once: a few are kept for the next who wants one. The pages of a new mapping have to be found and cleared, and for a reader of cold data, who takes
 //! a buffer for each piece and lets go of it when it is sent, that took as much processor time as all the rest.
-//!
-//! Memory that is used for the first time is slow everywhere: the kernel clears each page, and the host of a virtual
-//! machine may have to find it first. So the largest produce throughput is about a third until the cache is full.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -20,6 +17,7 @@ use crate::small_blocks::Size;
 const BUFFER_ALIGN: usize = 4096;
 /// Smaller ones are not worth a system call.
 const MAPPED_BYTES_MIN: usize = 256 << 10;
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// So much is kept at most, in so many blocks.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_BLOCKS_MAX: usize = 32;
@@ -108,7 +106,14 @@ fn map(bytes: usize) -> *mut u8 {
     let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
     // SAFETY: a new mapping at an address of the kernel's choice touches no other memory.
     let mapped = unsafe { libc::mmap(ptr::null_mut(), bytes, access, kind, -1, 0) };
-    if mapped == libc::MAP_FAILED { ptr::null_mut() } else { mapped.cast() }
+    if mapped == libc::MAP_FAILED {
+        return ptr::null_mut();
+    }
+    if bytes >= HUGE_PAGE_BYTES {
+        // SAFETY: advice for a mapping of our own. Without huge pages it fails, and changes nothing.
+        unsafe { libc::madvise(mapped, bytes, libc::MADV_HUGEPAGE) };
+    }
+    mapped.cast()
 }
 
 /// `memory` is the start of a mapping of this size, which nobody uses any more.

@@ -20,6 +20,8 @@ mod io_threads;
 mod lent;
 mod open;
 mod pool;
+#[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
+mod prefault;
 pub mod sim;
 mod sys;
 mod threaded;
@@ -28,7 +30,7 @@ mod write_time;
 
 pub use direct::{DirectDisk, DiskObserver, WriteRing};
 pub use direct_file::DirectFile;
-pub use pool::{BufferPool, FrozenBuf, IoBuf, PackedBuf};
+pub use pool::{BufferPool, CHUNK_BYTES, FrozenBuf, IoBuf};
 pub use sim::{SimDisk, SimFile};
 pub use sys::{FileSystemSpace, check_writable, file_system_space};
 pub use threaded::FileAccess;

@@ -7,9 +7,9 @@
 //! The memory is glommio's `DmaBuffer`, because only that type can be written through its ring. This module holds the storage crate's
 //! `unsafe` buffer code for three reasons: `DmaBuffer` is not `Send` although the kind used here (plain heap memory, not part of a
 //! ring's registered region) is free of thread affinity; a `DmaBuffer` can only be written as a whole, while we write a prefix;
-//! and a [`PackedBuf`] is read at its front while it is filled at its back.
+//! and a buffer that was [split](IoBuf::split_to) is read at its front while it is filled at its back.
 
-use super::{BLOCK, block_align};
+use super::{BLOCK, block_align, prefault::IdleThread};
 use bytes::Bytes;
 use glommio::io::DmaBuffer;
 use std::{
@@ -18,11 +18,16 @@ use std::{
     mem::ManuallyDrop,
     ops::{Deref, DerefMut, RangeBounds},
     rc::Rc,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 /// Up to this size there are so many of each capacity that nothing is gained by giving out larger ones.
 const SMALL_BYTES: usize = 64 * 1024;
+
+/// The size of a buffer that large commits share. It consists of huge pages, which direct I/O pins and the processor copies faster.
+pub const CHUNK_BYTES: usize = 4 << 20;
+/// Unused chunks that the pool tries to have.
+const SPARE_CHUNKS: usize = 2;
 
 /// The pool of an executor's I/O buffers. Cheap to clone; all clones are the same pool.
 #[derive(Clone)]
@@ -34,6 +39,8 @@ pub struct BufferPool {
 struct Home {
     max_free_bytes: usize,
     free: Mutex<FreeList>,
+    /// `None` if no further thread is allowed.
+    prefault: OnceLock<Option<IdleThread>>,
 }
 
 #[derive(Default)]
@@ -68,7 +75,7 @@ impl HeapBuffer {
 impl BufferPool {
     /// A pool that keeps at most `max_free_bytes` of unused buffers; what comes back beyond that is freed.
     pub fn new(max_free_bytes: usize) -> Self {
-        Self { home: Arc::new(Home { max_free_bytes, free: Mutex::default() }) }
+        Self { home: Arc::new(Home { max_free_bytes, free: Mutex::default(), prefault: OnceLock::new() }) }
     }
 
     /// A buffer of at least `len` bytes, with unspecified content. It may be larger than its `size_class`: a new one would have to be cleared.
@@ -80,8 +87,32 @@ impl BufferPool {
             free.used_bytes += reused.as_ref().map_or(capacity, |buffer| buffer.0.len());
             reused
         };
-        let buffer = reused.unwrap_or_else(|| HeapBuffer::new(capacity));
-        IoBuf { shared: Shared { buffer: ManuallyDrop::new(buffer), home: self.home.clone() } }
+        let mut buffer = reused.unwrap_or_else(|| HeapBuffer::new(capacity));
+        if len == CHUNK_BYTES {
+            self.prepare_chunks();
+        }
+        let (start, len) = (buffer.0.as_mut_ptr(), buffer.0.len());
+        let memory = Arc::new(Shared { buffer: ManuallyDrop::new(buffer), home: self.home.clone() });
+        IoBuf(Piece { memory, start, len })
+    }
+
+    fn prepare_chunks(&self) {
+        let lacks_chunks = |home: &Home| {
+            let free = home.lock();
+            free.by_capacity.get(&CHUNK_BYTES).map_or(0, Vec::len) < SPARE_CHUNKS
+                && free.free_bytes + CHUNK_BYTES <= home.max_free_bytes
+        };
+        if lacks_chunks(&self.home)
+            && let Some(thread) = self.home.prefault.get_or_init(|| IdleThread::start().ok())
+        {
+            let home = Arc::clone(&self.home);
+            thread.offer(move || {
+                while lacks_chunks(&home) {
+                    let chunk = HeapBuffer::new(CHUNK_BYTES);
+                    home.lock().put(chunk);
+                }
+            });
+        }
     }
 
     /// Bytes in buffers that somebody holds, as a whole or by a slice.
@@ -119,7 +150,11 @@ impl Home {
     }
 
     fn give_back(&self, buffer: HeapBuffer) {
-        self.lock().put(buffer);
+        {
+            let mut free = self.lock();
+            free.used_bytes -= buffer.0.len();
+            free.put(buffer);
+        }
         loop {
             // Freed without the lock.
             let surplus = self.lock().take_surplus(self.max_free_bytes);
@@ -146,7 +181,6 @@ impl FreeList {
 
     fn put(&mut self, buffer: HeapBuffer) {
         let capacity = buffer.0.len();
-        self.used_bytes -= capacity;
         self.free_bytes += capacity;
         self.by_capacity.entry(capacity).or_default().push(buffer);
     }
@@ -168,12 +202,6 @@ struct Shared {
     home: Arc<Home>,
 }
 
-impl Shared {
-    fn bytes(&self) -> &[u8] {
-        self.buffer.0.as_bytes()
-    }
-}
-
 impl Drop for Shared {
     fn drop(&mut self) {
         // SAFETY: taken here only, and `self.buffer` is not used afterwards.
@@ -182,16 +210,43 @@ impl Drop for Shared {
     }
 }
 
-/// A block-aligned buffer that its one owner fills. Dereferences to its bytes.
-pub struct IoBuf {
-    shared: Shared,
+/// A part of a buffer's memory that overlaps no other piece.
+struct Piece {
+    /// Only keeps the memory alive: a reference to all of its bytes would overlap a piece that is being filled.
+    memory: Arc<Shared>,
+    start: *mut u8,
+    len: usize,
 }
+
+// SAFETY: `start` points into `memory`, which is `Send`, at bytes that only this piece refers to.
+unsafe impl Send for Piece {}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: `memory` keeps the bytes alive, they are initialized, and writing them needs this piece exclusively.
+        unsafe { std::slice::from_raw_parts(self.start, self.len) }
+    }
+}
+
+/// A block-aligned buffer that its one owner fills. Dereferences to its bytes.
+pub struct IoBuf(Piece);
 
 impl IoBuf {
     /// Ends writing; from here on the bytes are shared and never change.
     pub fn freeze(self) -> FrozenBuf {
-        let shared = Arc::new(self.shared);
-        FrozenBuf { bytes: Bytes::from_owner(SliceOwner(shared.clone())), shared }
+        FrozenBuf { shared: Arc::clone(&self.0.memory), bytes: Bytes::from_owner(self.0) }
+    }
+
+    /// Takes off the first `len` bytes. Both parts keep all of the memory. The rest stays aligned only if `len` is whole blocks.
+    ///
+    /// # Panics
+    /// If it is shorter.
+    pub fn split_to(&mut self, len: usize) -> IoBuf {
+        let Piece { memory, start, len: total } = &mut self.0;
+        assert!(len <= *total, "a piece of {len} bytes of {total}");
+        let front = Piece { memory: Arc::clone(memory), start: *start, len };
+        (*start, *total) = (start.wrapping_add(len), *total - len);
+        IoBuf(front)
     }
 }
 
@@ -199,84 +254,20 @@ impl Deref for IoBuf {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        self.shared.bytes()
+        self.0.as_ref()
     }
 }
 
 impl DerefMut for IoBuf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        self.shared.buffer.0.as_bytes_mut()
+        // SAFETY: as in `Piece::as_ref`, and this buffer is borrowed exclusively.
+        unsafe { std::slice::from_raw_parts_mut(self.0.start, self.0.len) }
     }
 }
 
 impl fmt::Debug for IoBuf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IoBuf").field("capacity", &self.len()).finish()
-    }
-}
-
-/// A buffer that is filled piece by piece. Each piece is frozen at once, and keeps the whole buffer in memory.
-pub struct PackedBuf {
-    /// Only keeps the memory alive: a reference to all of its bytes would overlap the piece that is being filled.
-    memory: Arc<Shared>,
-    free: *mut u8,
-    free_bytes: usize,
-}
-
-impl PackedBuf {
-    /// Takes over an unused buffer.
-    pub fn new(mut buffer: IoBuf) -> Self {
-        let (free_bytes, free) = (buffer.len(), buffer.as_mut_ptr());
-        Self { memory: Arc::new(buffer.shared), free, free_bytes }
-    }
-
-    /// The size of the largest piece that still fits.
-    pub fn free_bytes(&self) -> usize {
-        self.free_bytes
-    }
-
-    /// Adds a piece of `len` bytes, which `fill` overwrites.
-    ///
-    /// # Panics
-    /// If it does not fit.
-    pub fn add(&mut self, len: usize, fill: impl FnOnce(&mut [u8])) -> Bytes {
-        assert!(len <= self.free_bytes, "a piece of {len} bytes in {} free ones", self.free_bytes);
-        let start = self.free;
-        // SAFETY: `free` points to `free_bytes` initialised bytes of `memory` that no piece covers.
-        fill(unsafe { std::slice::from_raw_parts_mut(start, len) });
-        (self.free, self.free_bytes) = (start.wrapping_add(len), self.free_bytes - len);
-        Bytes::from_owner(Piece { _memory: Arc::clone(&self.memory), start, len })
-    }
-}
-
-impl fmt::Debug for PackedBuf {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PackedBuf").field("free_bytes", &self.free_bytes).finish()
-    }
-}
-
-/// A frozen part of a [`PackedBuf`].
-struct Piece {
-    _memory: Arc<Shared>,
-    start: *const u8,
-    len: usize,
-}
-
-// SAFETY: `start` points into `_memory`, which is `Send`, at bytes that never change again.
-unsafe impl Send for Piece {}
-
-impl AsRef<[u8]> for Piece {
-    fn as_ref(&self) -> &[u8] {
-        // SAFETY: `_memory` keeps the bytes alive, and `PackedBuf` writes only behind them.
-        unsafe { std::slice::from_raw_parts(self.start, self.len) }
-    }
-}
-
-struct SliceOwner(Arc<Shared>);
-
-impl AsRef<[u8]> for SliceOwner {
-    fn as_ref(&self) -> &[u8] {
-        self.0.bytes()
     }
 }
 
@@ -299,7 +290,7 @@ impl FrozenBuf {
         &self.bytes
     }
 
-    /// The buffer's size: what one retained slice of it keeps in memory.
+    /// The buffer's size: what one retained slice of it keeps in memory, unless it was split.
     pub fn capacity(&self) -> usize {
         self.bytes.len()
     }
@@ -307,6 +298,12 @@ impl FrozenBuf {
     /// The first `len` bytes in the form that glommio writes.
     pub(super) fn dma_prefix(&self, len: usize) -> DmaPrefix {
         assert!(len <= self.capacity(), "a write of {len} bytes from a buffer of {}", self.capacity());
+        // glommio writes only from the start of its buffers.
+        if self.capacity() < self.shared.buffer.0.len() {
+            let mut whole = BufferPool { home: Arc::clone(&self.shared.home) }.alloc(len);
+            whole[..len].copy_from_slice(&self.bytes[..len]);
+            return whole.freeze().dma_prefix(len);
+        }
         // SAFETY: this makes a second `DmaBuffer` value for the same memory, so three things must hold. (1) It is never dropped as a
         // `DmaBuffer`, or the memory would be freed twice: `DmaPrefix::drop` takes it apart if it is the last holder, and otherwise keeps
         // the count above zero for ever. (2) The memory outlives it: `DmaPrefix` holds `keep_alive`, and leaks it in the same case.
@@ -360,13 +357,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packed_buffer_returns_to_the_pool_with_its_last_piece() {
+    fn a_split_buffer_returns_to_the_pool_with_its_last_piece() {
         let pool = BufferPool::new(1 << 20);
-        let mut packed = PackedBuf::new(pool.alloc(BLOCK));
-        let first = packed.add(3, |piece| piece.copy_from_slice(b"one"));
-        let second = packed.add(BLOCK - 3, |piece| piece.fill(7));
-        assert_eq!(packed.free_bytes(), 0);
-        drop(packed);
+        let mut rest = pool.alloc(BLOCK);
+        let mut first = rest.split_to(3);
+        first.copy_from_slice(b"one");
+        let first = first.freeze().slice(..);
+        rest.fill(7);
+        let second = rest.freeze().slice(..);
         std::thread::spawn(move || assert_eq!(second, vec![7; BLOCK - 3])).join().unwrap();
         assert_eq!((&first[..], pool.used_bytes(), pool.free_bytes()), (&b"one"[..], BLOCK, 0));
         drop(first);

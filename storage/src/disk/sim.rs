@@ -375,6 +375,7 @@ impl SimDisk {
     pub fn make_room(&self) {
         let mut state = self.state.borrow_mut();
         (state.is_full, state.copied_on_write) = (false, None);
+        state.failing.retain(|(_, _, code)| *code != libc::ENOSPC);
     }
 
     /// From now on every operation waits for the future that `pace` gives for its kind: for who has a clock. A crash forgets it.

@@ -7,8 +7,8 @@ use super::{
     format::{self, COMMIT_HEADER_BYTES, CommitHeader, ENTRY_HEADER_BYTES, Identity},
     ring::RingFile,
 };
-use crate::disk::{Disk, IoBuf, block_align};
-use std::rc::Rc;
+use crate::disk::{CHUNK_BYTES, Disk, IoBuf, block_align};
+use std::{ops::RangeInclusive, rc::Rc};
 
 /// A commit that takes entries. Its place on disk is settled, so that what was added can always be written.
 pub(super) struct OpenCommit<F> {
@@ -19,6 +19,7 @@ pub(super) struct OpenCommit<F> {
     /// The most that it may hold, header included.
     limit: usize,
     buffer: IoBuf,
+    is_in_chunk: bool,
     used: usize,
     entry_count: u32,
     entries_checksum: u32,
@@ -38,8 +39,36 @@ pub(super) struct SealedCommit<F> {
     entries_checksum: u32,
 }
 
+/// A commit that follows one of this size takes its buffer from a chunk.
+const LARGE_COMMIT_BYTES: usize = 32 << 10;
+/// A chunk is used until less than this is left of it.
+const CHUNK_REST_BYTES_MIN: usize = 256 << 10;
 /// A commit buffer has this size before there is any experience.
 const FIRST_BUFFER_BYTES: usize = 16 * 1024;
+
+/// Where commits get their buffers. Large ones follow each other in a [chunk](CHUNK_BYTES), so they need no guess at their size.
+#[derive(Debug)]
+pub(super) struct CommitBuffers {
+    uses_chunks: bool,
+    /// What is left of the last chunk.
+    rest: Option<IoBuf>,
+    pub sizes: RecentSizes,
+}
+
+impl CommitBuffers {
+    pub fn new(uses_chunks: bool) -> Self {
+        Self { uses_chunks, rest: None, sizes: RecentSizes::default() }
+    }
+
+    /// The rest of a chunk, for a commit of at least `bytes`; `None` while commits are small.
+    fn take_chunk(&mut self, disk: &impl Disk, bytes: usize) -> Option<IoBuf> {
+        let is_large = self.sizes.newest_first.iter().any(|recent| *recent >= LARGE_COMMIT_BYTES);
+        (self.uses_chunks && is_large && bytes <= CHUNK_BYTES / 4).then(|| {
+            let rest = self.rest.take().filter(|rest| rest.len() >= bytes.max(CHUNK_REST_BYTES_MIN));
+            rest.unwrap_or_else(|| disk.alloc(CHUNK_BYTES))
+        })
+    }
+}
 
 /// The sizes of the last commits, in whole blocks: how large the next one's buffer has to be.
 #[derive(Debug)]
@@ -68,16 +97,20 @@ impl RecentSizes {
 }
 
 impl<F> OpenCommit<F> {
-    /// An empty commit that will hold up to `limit` bytes, in a buffer for `expected` bytes.
+    /// An empty commit that can hold at least `bytes.start()` and at most `bytes.end()`.
     pub fn new<D: Disk<File = F>>(
         disk: &D,
         seq: CommitSeq,
         file: Rc<RingFile<F>>,
         pos: u64,
-        limit: usize,
-        expected: usize,
+        bytes: RangeInclusive<usize>,
+        buffers: &mut CommitBuffers,
     ) -> Self {
-        let buffer = disk.alloc(expected.clamp(COMMIT_HEADER_BYTES, limit));
+        let (least, most) = bytes.into_inner();
+        let chunk = buffers.take_chunk(disk, least);
+        let (limit, is_in_chunk) =
+            (chunk.as_ref().map_or(most, |chunk| most.min(chunk.len())), chunk.is_some());
+        let buffer = chunk.unwrap_or_else(|| disk.alloc(buffers.sizes.expected().clamp(least, most)));
         Self {
             seq,
             file,
@@ -85,6 +118,7 @@ impl<F> OpenCommit<F> {
             durability: Durability::Write,
             limit,
             buffer,
+            is_in_chunk,
             used: COMMIT_HEADER_BYTES,
             entry_count: 0,
             entries_checksum: 0,
@@ -147,9 +181,13 @@ impl<F> OpenCommit<F> {
     }
 
     /// Takes no more entries. A buffer that is less than half used is exchanged for one that fits: cached batches will pin it.
-    pub fn seal<D: Disk<File = F>>(mut self, disk: &D) -> SealedCommit<F> {
+    pub fn seal<D: Disk<File = F>>(mut self, disk: &D, buffers: &mut CommitBuffers) -> SealedCommit<F> {
         let bytes = block_align(self.used);
-        if bytes * 2 <= self.buffer.len() {
+        buffers.sizes.note(bytes);
+        if self.is_in_chunk {
+            let used = self.buffer.split_to(bytes);
+            buffers.rest = Some(std::mem::replace(&mut self.buffer, used));
+        } else if bytes * 2 <= self.buffer.len() {
             let mut fitting = disk.alloc(bytes);
             fitting[..self.used].copy_from_slice(&self.buffer[..self.used]);
             self.buffer = fitting;

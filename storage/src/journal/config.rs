@@ -31,6 +31,10 @@ pub struct JournalConfig {
     pub max_files: usize,
     /// Commits are closed at this size; one larger entry gets a commit of its own.
     pub max_commit_bytes: usize,
+    /// Whether new files are written with zeros before their first use: see [`Journal::set_zero_fills`](super::Journal::set_zero_fills).
+    pub zero_fills: bool,
+    /// Whether large commits share [chunks](crate::disk::CHUNK_BYTES) of memory. A slow reader of one then keeps all of its chunk.
+    pub uses_chunks: bool,
 }
 
 impl JournalConfig {
@@ -44,6 +48,8 @@ impl JournalConfig {
             initial_files: 2,
             max_files: 32,
             max_commit_bytes: (1 << 20) + (64 << 10),
+            zero_fills: true,
+            uses_chunks: false,
         }
     }
 

@@ -6,7 +6,7 @@ use crate::{
     error::DiskError,
     types::{LeaderEpoch, Offset, TopicIdPartition},
 };
-use std::{fmt, ops::Range};
+use std::{fmt, ops::Range, path::PathBuf};
 
 /// The number of a commit: 1 for a journal's first, then without holes, also across restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -136,6 +136,8 @@ pub struct Commit {
     pub seq: CommitSeq,
     /// The file that it goes to.
     pub file_seq: FileSeq,
+    /// Where it begins in that file.
+    pub position: u32,
     /// Its bytes; `location.range()` of an entry's [`Location`] is the payload. Padding and pool rounding may follow them.
     pub buffer: FrozenBuf,
     /// How much of the buffer is used, in whole blocks.
@@ -156,6 +158,19 @@ pub enum JournalEvent {
     FileReady,
     /// A write or sync failed; nothing that is not `Done` will ever be.
     Failed(DiskError),
+}
+
+/// A journal file that takes no more commits.
+#[derive(Clone, Debug)]
+pub struct FullFile {
+    /// Its life.
+    pub seq: FileSeq,
+    /// Its name until it is released.
+    pub path: PathBuf,
+    /// Its size.
+    pub bytes: u64,
+    /// Its last commit.
+    pub last: CommitSeq,
 }
 
 /// How full the ring is.

@@ -1,9 +1,9 @@
 //! The journal as its users see it: add entries, wait, release.
 
 use super::{
-    commit::{OpenCommit, RecentSizes, SealedCommit},
+    commit::{CommitBuffers, OpenCommit, SealedCommit},
     config::{Durability, JournalConfig},
-    entry::{AddedEntry, CommitSeq, EntryHeader, FileSeq, JournalEvent, Pressure},
+    entry::{AddedEntry, CommitSeq, EntryHeader, FileSeq, FullFile, JournalEvent, Pressure},
     format::{COMMIT_HEADER_BYTES, ENTRY_HEADER_BYTES, Identity},
     maintain,
     ring::{RetiredFile, Ring, UsedFile, max_payload_bytes},
@@ -65,10 +65,10 @@ pub(super) struct State<F> {
     pub recorded_released: CommitSeq,
     pub is_read_only: bool,
     pub is_closing: bool,
+    pub zero_fills: bool,
     /// Bytes of commits written since the journal was opened.
     pub written_bytes: u64,
-    /// How large commits have been lately.
-    pub sizes: RecentSizes,
+    pub buffers: CommitBuffers,
 }
 
 pub(super) struct UnsyncedFile<F> {
@@ -136,8 +136,9 @@ impl<D: Disk> Journal<D> {
                 recorded_released: scan.released(),
                 is_read_only: false,
                 is_closing: false,
+                zero_fills: config.zero_fills,
                 written_bytes: 0,
-                sizes: RecentSizes::default(),
+                buffers: CommitBuffers::new(config.uses_chunks),
             }),
             progress: Rc::new(Progress::starting_at(last)),
             writer_signal: Signal::default(),
@@ -304,6 +305,17 @@ impl<D: Disk> Journal<D> {
         state.ring.pressure(&self.inner.config, state.released, waiting as u64)
     }
 
+    /// The oldest file that was not released, if it is full and intact.
+    pub fn oldest_full_file(&self) -> Option<FullFile> {
+        let state = self.inner.state.borrow();
+        state.ring.oldest_full_file(state.released)
+    }
+
+    /// Zeros spare each commit to a new file a commit of the file system's metadata, but double what is written to a file that is used only once.
+    pub fn set_zero_fills(&self, zero_fills: bool) {
+        self.inner.state.borrow_mut().zero_fills = zero_fills;
+    }
+
     /// Refuses entries from now on, or accepts them again: for low space.
     pub fn set_read_only(&self, is_read_only: bool) {
         self.inner.state.borrow_mut().is_read_only = is_read_only;
@@ -348,8 +360,14 @@ impl<D: Disk> Inner<D> {
         let at_least = COMMIT_HEADER_BYTES + entry_bytes;
         let Some((file, pos, room)) = state.ring.place(at_least) else { return false };
         let limit = room.min(self.config.max_commit_bytes.max(at_least));
-        let expected = state.sizes.expected().max(at_least);
-        state.open = Some(OpenCommit::new(&self.disk, state.next_seq, file, pos, limit, expected));
+        state.open = Some(OpenCommit::new(
+            &self.disk,
+            state.next_seq,
+            file,
+            pos,
+            at_least..=limit,
+            &mut state.buffers,
+        ));
         state.next_seq = state.next_seq.next();
         true
     }
@@ -357,9 +375,8 @@ impl<D: Disk> Inner<D> {
     /// Closes the open commit and queues it.
     pub fn seal(&self, state: &mut State<D::File>) {
         let Some(open) = state.open.take() else { return };
-        let sealed = open.seal(&self.disk);
+        let sealed = open.seal(&self.disk, &mut state.buffers);
         state.ring.occupy(sealed.seq, sealed.file.seq, sealed.bytes);
-        state.sizes.note(sealed.bytes);
         state.sealed.push_back(sealed);
     }
 

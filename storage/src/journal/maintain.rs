@@ -49,8 +49,9 @@ pub(super) async fn create<D: Disk>(
     let outcome = async {
         let file = disk.open(&new_path, OpenMode::CREATE).await?;
         file.preallocate(config.file_bytes).await?;
-        // Zeros are written and not just reserved: the first write to reserved space would cost a metadata commit in every sync.
-        zero_fill(disk, &file, FILE_HEADER_BYTES as u64, config.file_bytes).await?;
+        if config.zero_fills {
+            zero_fill(disk, &file, FILE_HEADER_BYTES as u64, config.file_bytes).await?;
+        }
         write_header(disk, &file, identity, seq, released, config.file_bytes).await?;
         file.sync_data().await?;
         file.close().await?;

@@ -34,7 +34,8 @@ mod writer;
 pub use config::{Durability, JournalConfig};
 pub(crate) use entry::batch_summary;
 pub use entry::{
-    AddedEntry, Commit, CommitSeq, EntryHeader, EntryKind, FileSeq, JournalEvent, Location, Pressure,
+    AddedEntry, Commit, CommitSeq, EntryHeader, EntryKind, FileSeq, FullFile, JournalEvent, Location,
+    Pressure,
 };
 pub(crate) use format::FILE_HEADER_BYTES;
 pub use handle::Journal;

@@ -9,7 +9,7 @@
 
 use super::{
     config::JournalConfig,
-    entry::{CommitSeq, FileSeq, Pressure},
+    entry::{CommitSeq, FileSeq, FullFile, Pressure},
     format::{COMMIT_HEADER_BYTES, ENTRY_HEADER_BYTES, FILE_HEADER_BYTES},
 };
 use crate::disk::block_align;
@@ -164,6 +164,14 @@ impl<F> Ring<F> {
             let used = self.used.pop_front().expect("there is a complete file");
             self.retired.push_back(RetiredFile::new(used.file, used.is_damaged));
         }
+    }
+
+    /// The first full file with commits after `released`, unless it is damaged.
+    pub fn oldest_full_file(&self, released: CommitSeq) -> Option<FullFile> {
+        let mut full = self.used.iter().take(self.used.len() - usize::from(self.has_current));
+        let UsedFile { file, last, .. } =
+            full.find(|used| used.last > released).filter(|used| !used.is_damaged)?;
+        Some(FullFile { seq: file.seq, path: file.path.clone(), bytes: file.bytes, last: *last })
     }
 
     /// How many files there are.

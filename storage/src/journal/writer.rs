@@ -54,7 +54,14 @@ fn next_commit<D: Disk>(inner: &Inner<D>) -> Option<SealedCommit<D::File>> {
 /// Writes one commit, makes it as durable as its entries asked for, and says so.
 async fn write<D: Disk>(inner: &Rc<Inner<D>>, sealed: SealedCommit<D::File>) -> DiskResult<()> {
     let SealedCommit { seq, file, pos, durability, bytes, .. } = sealed;
-    let commit = Commit { seq, file_seq: file.seq, buffer: sealed.buffer.freeze(), bytes, durability };
+    let commit = Commit {
+        seq,
+        file_seq: file.seq,
+        position: pos as u32,
+        buffer: sealed.buffer.freeze(),
+        bytes,
+        durability,
+    };
     inner.notify(JournalEvent::Started(commit.clone()));
 
     let is_all_synced = inner.state.borrow().synced.next() == seq;
@@ -140,6 +147,7 @@ pub(super) async fn maintain_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), S
 async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResult<()> {
     let released = inner.state.borrow().released;
     let Inner { disk, dir, config, identity, .. } = inner;
+    let config = &JournalConfig { zero_fills: inner.state.borrow().zero_fills, ..config.clone() };
     let (outcome, retired) = match chore {
         Chore::Recycle(mut retired, seq) => {
             let recycled = maintain::recycle(disk, dir, config, *identity, &mut retired, seq, released).await;

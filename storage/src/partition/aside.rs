@@ -65,7 +65,7 @@ impl<D: Disk> PartitionLog<D> {
     /// See [`ReadError`]. The log is unchanged in any case.
     pub async fn set_aside(&self, leader_epoch: LeaderEpoch) -> Result<(), ReadError> {
         let log = &self.inner;
-        let _lock = log.lock_flushed().await?;
+        let _lock = log.lock_drained().await?;
         log.state.borrow().check_available()?;
         let (segments, checkpoint) =
             (log.state.borrow().segments.clone(), PartitionCheckpoint::of(&log.state.borrow()));

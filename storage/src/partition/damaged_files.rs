@@ -11,7 +11,7 @@ use crate::{
     disk::{Disk, DiskFile, OpenMode, remove_slowly},
     error::StorageError,
     partition::{
-        directory::{METADATA_FILE, copy_segment, copy_segment_as, write_metadata},
+        directory::{METADATA_FILE, write_metadata},
         error::{AppendError, ReadError},
         log::{LogInner, PartitionLog},
         segment::parse_file_name,
@@ -224,10 +224,8 @@ impl<D: Disk> LogInner<D> {
                 Err(error) if error.is_not_found() => break,
                 // The file system may lack hard links.
                 Err(_) => {
-                    let file = disk.open(&path, OpenMode::READ).await?;
-                    let bytes = file.len().await?;
-                    file.close().await?;
-                    return copy_segment_as(disk, &self.directory(), base_offset, bytes, &suffix).await;
+                    let bytes = self.open_uncached(base_offset).await?.len().await?;
+                    return self.copy_segment_as(base_offset, bytes, &suffix).await;
                 }
                 Ok(()) => break,
             }
@@ -242,7 +240,7 @@ impl<D: Disk> LogInner<D> {
         size: u64,
     ) -> Result<(), StorageError> {
         self.keep_as(base_offset, DAMAGED_ENDING).await?;
-        copy_segment(&self.shared.disk, &self.directory(), base_offset, size).await?;
+        self.copy_segment(base_offset, size).await?;
         self.shared.files.remove_log(self.index);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use crate::{
     disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, NameStep, OpenMode, block_align, remove_slowly},
     error::{DiskError, StorageError},
-    partition::{aborted, segment::file_name},
+    partition::{aborted, log::LogInner, segment::file_name},
     types::Offset,
 };
 use protocol::{parse_uuid_text, uuid_text};
@@ -126,51 +126,49 @@ pub(crate) async fn remove_index<D: Disk>(
     outcomes.into_iter().try_for_each(or_gone).map_err(StorageError::from)
 }
 
-/// Puts a copy of a segment's first `bytes` bytes in the place of its file, durably, and removes its index files. A backup made of hard links goes on holding the
-/// file as it was.
-pub(crate) async fn copy_segment<D: Disk>(
-    disk: &D,
-    directory: &Path,
-    base_offset: Offset,
-    bytes: u64,
-) -> Result<(), StorageError> {
-    remove_index(disk, directory, base_offset).await?;
-    copy_segment_as(disk, directory, base_offset, bytes, "log").await
-}
-
-/// Copies a segment's first `bytes` bytes to the file with this `suffix`, durably.
-pub(crate) async fn copy_segment_as<D: Disk>(
-    disk: &D,
-    directory: &Path,
-    base_offset: Offset,
-    bytes: u64,
-    suffix: &str,
-) -> Result<(), StorageError> {
-    let path = directory.join(file_name(base_offset, "log"));
-    // Until it has its name nobody wants it.
-    let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_ENDING}")));
-    let from = disk.open(&path, OpenMode::READ).await?;
-    let to = disk.open(&copy, OpenMode::CREATE).await?;
-    to.truncate(0).await?;
-    let mut position = 0;
-    while position < bytes {
-        let piece = from.read_at(position, WRITE_BYTES.min((bytes - position) as usize)).await?;
-        if piece.is_empty() {
-            let what = io::Error::new(io::ErrorKind::UnexpectedEof, "the segment is shorter than expected");
-            return Err(DiskError::new("read", &path, what).into());
-        }
-        let aligned = block_align(piece.len());
-        let mut buffer = disk.alloc(aligned);
-        buffer[..piece.len()].copy_from_slice(&piece);
-        buffer[piece.len()..aligned].fill(0);
-        to.write_at(position, &buffer.freeze(), aligned).await?;
-        position += piece.len() as u64;
+impl<D: Disk> LogInner<D> {
+    /// Puts a copy of a segment's first `bytes` bytes in the place of its file, durably, and removes its index files. A backup made of hard links goes on holding the
+    /// file as it was.
+    pub(crate) async fn copy_segment(&self, base_offset: Offset, bytes: u64) -> Result<(), StorageError> {
+        remove_index(&self.shared.disk, &self.directory(), base_offset).await?;
+        self.copy_segment_as(base_offset, bytes, "log").await
     }
-    to.truncate(bytes).await?;
-    to.sync_data().await?;
-    to.close().await?;
-    disk.rename(&copy, &directory.join(file_name(base_offset, suffix))).await?;
-    Ok(disk.sync_dir(directory).await?)
+
+    /// Copies a segment's first `bytes` bytes to the file with this `suffix`, durably.
+    pub(crate) async fn copy_segment_as(
+        &self,
+        base_offset: Offset,
+        bytes: u64,
+        suffix: &str,
+    ) -> Result<(), StorageError> {
+        let (disk, directory) = (&self.shared.disk, &self.directory());
+        let path = directory.join(file_name(base_offset, "log"));
+        // Until it has its name nobody wants it.
+        let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_ENDING}")));
+        let from = self.open_uncached(base_offset).await?;
+        let to = disk.open(&copy, OpenMode::CREATE).await?;
+        to.truncate(0).await?;
+        let mut position = 0;
+        while position < bytes {
+            let piece = from.read_at(position, WRITE_BYTES.min((bytes - position) as usize)).await?;
+            if piece.is_empty() {
+                let what =
+                    io::Error::new(io::ErrorKind::UnexpectedEof, "the segment is shorter than expected");
+                return Err(DiskError::new("read", &path, what).into());
+            }
+            let aligned = block_align(piece.len());
+            let mut buffer = disk.alloc(aligned);
+            buffer[..piece.len()].copy_from_slice(&piece);
+            buffer[piece.len()..aligned].fill(0);
+            to.write_at(position, &buffer.freeze(), aligned).await?;
+            position += piece.len() as u64;
+        }
+        to.truncate(bytes).await?;
+        to.sync_data().await?;
+        to.close().await?;
+        disk.rename(&copy, &directory.join(file_name(base_offset, suffix))).await?;
+        Ok(disk.sync_dir(directory).await?)
+    }
 }
 
 /// What is not there need not be removed.

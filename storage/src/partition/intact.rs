@@ -1,9 +1,10 @@
 //! Reads the intact batches of a segment that may be damaged, and finds the next one after any damage.
 
 use crate::{
-    disk::{BLOCK, Disk, DiskFile, OpenMode},
+    disk::{BLOCK, Disk},
     error::StorageError,
     partition::{log::LogInner, scan::batch_size_at, segment::SegmentMeta},
+    retained::SegmentReader,
     types::Offset,
 };
 use bytes::Bytes;
@@ -29,7 +30,7 @@ pub(super) enum Stretch {
 pub(super) struct IntactBatches<'a, D: Disk> {
     log: &'a LogInner<D>,
     /// `None` if the file is gone.
-    file: Option<D::File>,
+    file: Option<SegmentReader<D>>,
     size: u64,
     offsets: Range<Offset>,
     position: u64,
@@ -48,12 +49,10 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         segment: &SegmentMeta,
         offsets: Range<Offset>,
     ) -> Result<Self, StorageError> {
-        // Not through the cache of open files, which may hold a file that was deleted since.
-        let file =
-            match log.shared.disk.open(&log.segment_file(segment.base_offset, "log"), OpenMode::READ).await {
-                Err(error) if error.is_not_found() => None,
-                opened => Some(opened?),
-            };
+        let file = match log.open_uncached(segment.base_offset).await {
+            Err(error) if error.is_not_found() => None,
+            opened => Some(opened?),
+        };
         let (size, next_offset) = (segment.size, offsets.start);
         Ok(Self {
             log,

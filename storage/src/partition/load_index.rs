@@ -12,6 +12,7 @@ use crate::{
         scan::{ScanEnd, scan_batches},
         segment::SegmentMeta,
     },
+    retained::SegmentReader,
     types::Offset,
 };
 use std::{ops::ControlFlow, rc::Rc};
@@ -125,7 +126,7 @@ impl<D: Disk> LogInner<D> {
             None => (SegmentIndex::default(), 0),
         };
         let base = segment.base_offset;
-        let scanned = scan_batches(&*file, from, until, |position, batch| {
+        let scanned = scan_batches(&file, from, until, |position, batch| {
             // Reading a batch whose offset is outside the segment reports the damage.
             let is_within = batch.base_offset() >= base.0 && batch.last_offset_delta() >= 0;
             if is_within && index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
@@ -156,7 +157,7 @@ impl<D: Disk> LogInner<D> {
     /// Whether the last entry of a loaded index points at a batch with its offset; if so, the position from which to complete it.
     async fn check_last_entry(
         &self,
-        file: &D::File,
+        file: &SegmentReader<D>,
         segment: &SegmentMeta,
         index: &SegmentIndex,
     ) -> Result<Option<u64>, ReadError> {

@@ -121,7 +121,7 @@ impl<D: Disk> PartitionLog<D> {
                 .await?;
             let file = inner.open_segment(&segment).await?;
             let mut found = Ok(None);
-            let scanned = scan_batches(&*file, position, segment.size, |_, batch| {
+            let scanned = scan_batches(&file, position, segment.size, |_, batch| {
                 if !is_batch(batch.max_timestamp()) {
                     return ControlFlow::Continue(());
                 }

@@ -6,7 +6,7 @@
 
 use crate::ReadOutcome;
 use crate::{
-    disk::Disk,
+    disk::{Disk, DiskResult, OpenMode},
     error::StorageError,
     partition::{
         error::ReadError,
@@ -14,6 +14,7 @@ use crate::{
         segment::SegmentMeta,
         state::{Availability, LogState},
     },
+    retained::SegmentReader,
     store::shared::add,
     types::Offset,
 };
@@ -303,8 +304,19 @@ impl<D: Disk> LogInner<D> {
         let Some((segment, end)) = state.segment_for(wanted.from) else {
             return Ok(Step::Done(self.read_memory(&state, wanted)));
         };
+        self.note_cache_miss(&state, wanted.from);
         let is_active = state.is_active(segment.base_offset);
         Ok(Step::Cold { segment, end, is_active })
+    }
+
+    /// Lets the cache grow if it could hold a reader's lag, judging by the offsets that it has of this log.
+    fn note_cache_miss(&self, state: &LogState, from: Offset) {
+        let Some(first) = state.tail.first_offset() else { return };
+        let ratio = (state.log_end - from) as f64 / (state.log_end - first) as f64;
+        let lag_bytes = (self.shared.cache.borrow().retained_bytes() as f64 * ratio) as usize;
+        if lag_bytes <= self.shared.config.cache_bytes {
+            self.shared.cache_demand.borrow_mut().note_read(lag_bytes);
+        }
     }
 
     fn read_memory(&self, state: &LogState, wanted: Wanted) -> ReadOutcome {
@@ -313,6 +325,8 @@ impl<D: Disk> LogInner<D> {
         let mut batches = state.tail.from(wanted.from).peekable();
         if let Some(first) = batches.peek() {
             let fitting = wanted.max_bytes / first.size.max(1) as usize;
+            let lag_bytes = cache.bytes_from(first.commit);
+            self.shared.cache_demand.borrow_mut().note_read(lag_bytes);
             outcome.slices.reserve(fitting.clamp(1, batches.len()));
         }
         for batch in batches {
@@ -361,11 +375,25 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// The open file of a segment.
-    pub(crate) async fn open_segment(&self, segment: &SegmentMeta) -> Result<Rc<D::File>, ReadError> {
+    /// Opens a segment for reading.
+    pub(crate) async fn open_segment(&self, segment: &SegmentMeta) -> Result<SegmentReader<D>, ReadError> {
         let shared = &self.shared;
         let path = || self.segment_file(segment.base_offset, "log");
-        Ok(shared.files.open(&shared.disk, self.segment_key(segment), path).await?)
+        Ok(self.reader(
+            shared.files.open(&shared.disk, self.segment_key(segment), path).await?,
+            segment.base_offset,
+        ))
+    }
+
+    /// The same, but not through the cache of open files, which may hold a file that was deleted since.
+    pub(crate) async fn open_uncached(&self, base_offset: Offset) -> DiskResult<SegmentReader<D>> {
+        let file = self.shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::READ).await?;
+        Ok(self.reader(Rc::new(file), base_offset))
+    }
+
+    /// A segment's file may have holes, so it is read only through this.
+    pub(crate) fn reader(&self, file: Rc<D::File>, base_offset: Offset) -> SegmentReader<D> {
+        SegmentReader::new(file, Rc::clone(&self.shared.retained), self.id, base_offset)
     }
 
     pub(crate) fn damaged(&self, segment: &SegmentMeta, position: u64, what: &str) -> StorageError {

@@ -18,7 +18,7 @@ use protocol::records::{BatchView, iter_batches};
 
 use crate::ReadOutcome;
 use crate::clock::MonotonicMs;
-use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskResult};
 use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::index::holds_offset;
@@ -26,6 +26,7 @@ use crate::partition::log::LogInner;
 use crate::partition::read::Wanted;
 use crate::partition::scan::batch_size_at;
 use crate::partition::segment::SegmentMeta;
+use crate::retained::SegmentReader;
 use crate::store::read_ahead::{
     FoundPiece, PIECE_BYTES_MAX, PIECE_BYTES_MIN, PieceContent, PieceRead, ReadAhead, Reader,
 };
@@ -129,7 +130,7 @@ struct SegmentRead<'a, D: Disk> {
     /// How often the log's segment files had been exchanged when this read was planned.
     swaps: u64,
     key: SegmentKey,
-    file: Rc<D::File>,
+    file: SegmentReader<D>,
     /// What a read that nobody planned takes. Bytes.
     read_bytes: usize,
     now_ms: MonotonicMs,
@@ -151,14 +152,17 @@ impl<D: Disk> LogInner<D> {
         if segment.size == 0 {
             return Ok(None);
         }
+        let file = self.open_segment(segment).await?;
+        let max_bytes =
+            file.read_bytes_max().map_or(wanted.max_bytes, |bytes| wanted.max_bytes.min(bytes as usize));
         let read = SegmentRead {
             log: self,
             segment,
             is_active,
             swaps,
             key: self.segment_key(segment),
-            file: self.open_segment(segment).await?,
-            read_bytes: wanted.max_bytes.clamp(STRANGER_BYTES_MIN, STRANGER_BYTES_MAX),
+            file,
+            read_bytes: max_bytes.clamp(STRANGER_BYTES_MIN, STRANGER_BYTES_MAX),
             now_ms: shared.now_ms.get(),
         };
         let left_off = shared.read_ahead.borrow_mut().take_reader(self.index, wanted.from);
@@ -433,12 +437,11 @@ pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
     loop {
         // An error is told to whoever comes for the piece.
         reading.extend(shared.pieces_wanted.take());
-        let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
-        if is_over() {
+        if shared.is_over() {
             shared.read_ahead.borrow_mut().clear();
             return shared.check_healthy();
         }
-        let is_wanted = || is_over() || !shared.pieces_wanted.borrow().is_empty();
+        let is_wanted = || shared.is_over() || !shared.pieces_wanted.borrow().is_empty();
         let wanted = pin!(shared.piece_wanted.wait_until(is_wanted));
         if reading.is_empty() {
             wanted.await;

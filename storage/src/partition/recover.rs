@@ -14,6 +14,7 @@ use crate::{
         scan::{ScanEnd, scan_batches},
         segment::{SegmentMeta, parse_file_name},
     },
+    retained::Place,
     store::checkpoint::PartitionCheckpoint,
     types::{Offset, TopicIdPartition},
 };
@@ -30,6 +31,8 @@ pub(crate) struct Findings {
     large: BTreeMap<Offset, [u8; 8]>,
     /// The active segment's file goes on behind the last batch with something else.
     is_untrimmed: bool,
+    /// There may be spans outside the log.
+    has_spans: bool,
     /// Segments that do not continue the log.
     strays: Vec<Offset>,
     /// Segments of which something was taken over that may never have been synced: the broker was killed, and the machine went on.
@@ -88,6 +91,13 @@ impl<D: Disk> LogInner<D> {
             Some(found) => self.list_segments(found, checkpoint).await?,
             None => Vec::new(),
         };
+        if self.shared.retained.table().has_spans(self.id, Place::MIN..Place::MAX) {
+            self.note_findings(|findings| findings.has_spans = true);
+            for segment in &mut segments {
+                segment.size =
+                    segment.size.max(self.shared.retained.table().segment_end(self.id, segment.base_offset));
+            }
+        }
         let is_trusted = checkpoint.is_some() || is_journaled;
         if let Some(checkpoint) = checkpoint.filter(|c| c.is_truncated) {
             self.truncate_files(&mut segments, checkpoint.active.as_ref()).await?;
@@ -245,8 +255,8 @@ impl<D: Disk> LogInner<D> {
         is_dense: bool,
     ) -> Result<(u64, bool), LogFault> {
         let known = *self.state.borrow().segments.last().expect("there is an active segment");
-        let file = self.segment_for_writing(known.base_offset).await?;
-        let scanned = scan_batches(&*file, known.size, file_bytes, |_, batch| {
+        let file = self.reader(self.segment_for_writing(known.base_offset).await?, known.base_offset);
+        let scanned = scan_batches(&file, known.size, file_bytes, |_, batch| {
             let state = &mut *self.state.borrow_mut();
             let base_offset = Offset(batch.base_offset());
             let follows =
@@ -335,9 +345,29 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
+    /// Ends the spans that a deletion or a truncation has left, and those that the journal replays.
+    async fn trim_spans(&self) -> Result<(), StorageError> {
+        let (start, end, is_kept) = {
+            let state = self.state.borrow();
+            let start = state.segments.first().map_or(Place::MIN, |first| Place::new(first.base_offset, 0));
+            (start, Place::end_of(&state.segments), state.damage.is_incomplete)
+        };
+        if is_kept {
+            self.preserve_spans_at_start(end..Place::MAX).await?;
+        }
+        self.shared.retained.discard(self.id, Place::MIN..start);
+        self.shared.retained.discard(self.id, end..Place::MAX);
+        self.shared.retained.sync_tombstones().await?;
+        self.note_findings(|findings| findings.has_spans = false);
+        Ok(())
+    }
+
     /// Takes away what the segments hold besides the log: before anything is written behind it, and not before it is known that nothing
     /// acknowledged is missing.
     pub(crate) async fn trim_findings(&self) -> Result<(), StorageError> {
+        if self.findings.borrow().as_ref().is_some_and(|findings| findings.has_spans) {
+            Box::pin(self.trim_spans()).await?;
+        }
         let (is_untrimmed, strays) = match &mut *self.findings.borrow_mut() {
             Some(findings) => {
                 (std::mem::take(&mut findings.is_untrimmed), std::mem::take(&mut findings.strays))

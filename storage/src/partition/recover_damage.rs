@@ -14,6 +14,7 @@ use crate::{
         segment::{SegmentMeta, parse_file_name},
         state::LogState,
     },
+    retained::Place,
     store::checkpoint::PartitionCheckpoint,
     types::{LeaderEpoch, Offset},
 };
@@ -187,7 +188,7 @@ impl<D: Disk> LogInner<D> {
             return Ok(end < batch.next_offset());
         }
         let Some(position) = last.size.checked_sub(batch.bytes().len() as u64) else { return Ok(true) };
-        let file = self.shared.disk.open(&self.segment_file(last.base_offset, "log"), OpenMode::READ).await?;
+        let file = self.open_uncached(last.base_offset).await?;
         Ok(file.read_at(position, batch.bytes().len()).await? != batch.bytes())
     }
 
@@ -216,6 +217,7 @@ impl<D: Disk> LogInner<D> {
     /// Sets aside all segments of a replica that cannot be opened, and starts it again as an empty log that is incomplete.
     pub(crate) async fn start_over(&self, why: &str) -> Result<(), StorageError> {
         self.findings.take();
+        self.preserve_spans_at_start(Place::MIN..Place::MAX).await?;
         self.shared.files.remove_log(self.index);
         let fresh = {
             let state = self.state.borrow();
@@ -255,8 +257,7 @@ impl<D: Disk> LogInner<D> {
         if !is_suspect {
             return Ok(false);
         }
-        let file =
-            self.shared.disk.open(&self.segment_file(active.base_offset, "log"), OpenMode::READ).await?;
+        let file = self.open_uncached(active.base_offset).await?;
         let scanned =
             scan_batches(&file, 0, active.size, |_, batch| match batch.leader_epoch() > last.epoch.0 {
                 true => ControlFlow::Break(()),

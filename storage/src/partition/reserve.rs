@@ -104,6 +104,12 @@ impl<D: Disk> LogInner<D> {
         if bytes == 0 {
             return Ok(true);
         }
+        // Preallocation would also allocate the holes.
+        let has_holes =
+            self.state.borrow().segments.last().is_some_and(|active| self.has_spans_from(active, 0));
+        if has_holes && purpose == Purpose::Speed {
+            return Ok(false);
+        }
         let claim = shared.space.has_headroom(bytes).then(|| shared.reservations.claim(bytes, purpose));
         let Some(_claim) = claim.flatten() else { return Ok(false) };
         shared.space.note_used(bytes);

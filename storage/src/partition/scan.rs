@@ -1,6 +1,7 @@
 //! Walking over the batches of a segment file in bounded reads.
 
-use crate::disk::{DiskFile, DiskResult};
+use crate::disk::{Disk, DiskResult};
+use crate::retained::SegmentReader;
 use protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchView, LOG_OVERHEAD_BYTES};
 use std::ops::ControlFlow;
 
@@ -29,8 +30,8 @@ pub(crate) struct Scanned {
 }
 
 /// Visits the batches between two file positions. `from` must be a batch boundary.
-pub(crate) async fn scan_batches<F: DiskFile>(
-    file: &F,
+pub(crate) async fn scan_batches<D: Disk>(
+    file: &SegmentReader<D>,
     from: u64,
     to: u64,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> ControlFlow<()>,

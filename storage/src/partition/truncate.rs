@@ -11,7 +11,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::partition::Seed;
 use crate::partition::aside::FormerLog;
-use crate::partition::directory::{copy_segment, remove_index, remove_segment};
+use crate::partition::directory::{remove_index, remove_segment};
 use crate::partition::error::ReadError;
 use crate::partition::leader_epoch::LeaderEpochCache;
 use crate::partition::log::LogInner;
@@ -21,6 +21,7 @@ use crate::partition::scan::{ScanEnd, scan_batches};
 use crate::partition::segment::SegmentMeta;
 use crate::partition::transactions::{Transactions, Undo};
 use crate::planted::PlantedBug;
+use crate::retained::Place;
 use crate::store::ShardStore;
 use crate::store::checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder};
 use crate::types::{Offset, ProducerId, TopicIdPartition};
@@ -247,6 +248,8 @@ impl<D: Disk> ShardStore<D> {
         shared.files.remove_log(log.index);
         shared.read_ahead.borrow_mut().forget(log.index);
         let kept = left.segments.len();
+        shared.retained.discard(log.id, Place::end_of(&left.segments)..Place::MAX);
+        shared.retained.sync_tombstones().await?;
         for segment in before[kept..].iter().rev() {
             assert!(kept == 0 || segment.base_offset >= left.end, "{}: the segment is in the log", log.id);
             remove_segment(&shared.disk, &log.directory(), segment.base_offset).await?;
@@ -302,7 +305,7 @@ impl<D: Disk> LogInner<D> {
             let file = self.open_segment(segment).await?;
             for from in [near, 0] {
                 let mut found = None;
-                let scanned = scan_batches(&*file, from, segment.size, |_, batch| {
+                let scanned = scan_batches(&file, from, segment.size, |_, batch| {
                     if batch.last_offset() >= limit.0 {
                         return ControlFlow::Break(());
                     }
@@ -397,7 +400,7 @@ impl<D: Disk> LogInner<D> {
         let file = self.open_segment(segment).await?;
         for from in [floor, 0] {
             let (mut found, mut is_amid, mut is_corrupt) = (None, false, false);
-            let scanned = scan_batches(&*file, from, segment.size, |position, batch| {
+            let scanned = scan_batches(&file, from, segment.size, |position, batch| {
                 if found.is_some() {
                     // No checksum covers a base offset, but the next batch contradicts one that is too high.
                     is_corrupt |= batch.base_offset() <= to.0;
@@ -439,7 +442,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), ReadError> {
         for segment in segments {
             let file = self.open_segment(segment).await?;
-            scan_batches(&*file, 0, segment.size, |_, batch| {
+            scan_batches(&file, 0, segment.size, |_, batch| {
                 if is_wanted(ProducerId(batch.producer_id()))
                     && let Some(batch) = ProducerBatch::of(batch)
                 {
@@ -458,7 +461,7 @@ impl<D: Disk> LogInner<D> {
         remove_index(disk, &directory, active.base_offset).await?;
         let file = self.segment_for_writing(active.base_offset).await?;
         if file.is_shared().await? {
-            copy_segment(disk, &directory, active.base_offset, active.size).await?;
+            self.copy_segment(active.base_offset, active.size).await?;
             self.shared.files.remove_log(self.index);
             return Ok(());
         }

@@ -5,12 +5,12 @@ use crate::{
     error::StorageError,
     journal::CommitSeq,
     partition::{
-        directory::copy_segment,
         log::LogInner,
         producer_state::ProducerBatch,
         segment::{self, SegmentMeta},
         tail::TailBatch,
     },
+    retained::Place,
     store::{cache::LargeBatchBuffer, disk_gates::IoPermit, reservations::Purpose, shared::add},
     types::Offset,
 };
@@ -94,6 +94,20 @@ impl<D: Disk> LogInner<D> {
                 return if shared.switches.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };
             }
         }
+    }
+
+    /// The same, and with no part of the log in retained files.
+    pub(crate) async fn lock_drained(&self) -> Result<MutexGuard<'_, ()>, StorageError> {
+        // Most of it without the lock, which would stop the flusher.
+        self.drain(Place::MIN..Place::MAX).await?;
+        let lock = self.lock_flushed().await?;
+        self.drain(Place::MIN..Place::MAX).await?;
+        self.shared.retained.sync_tombstones().await.map(|()| lock)
+    }
+
+    /// Whether some of the active segment from `position` on is in retained files.
+    pub(super) fn has_spans_from(&self, active: &SegmentMeta, position: u64) -> bool {
+        self.shared.retained.table().has_spans(self.id, Place::new(active.base_offset, position)..Place::MAX)
     }
 
     /// Writes all batches of commits up to `up_to` to segment files, and opens new ones by `roll`. Leaves in `unsynced` the file that has to be synced, also
@@ -218,7 +232,7 @@ impl<D: Disk> LogInner<D> {
         let start = active.size - partial as u64;
         let last_block = match last_block.or_else(|| self.cached_end(&active, partial)) {
             Some(block) => block,
-            None => file.read_at(start, partial).await?,
+            None => self.reader(Rc::clone(&file), active.base_offset).read_at(start, partial).await?,
         };
         if last_block.len() != partial {
             return Err(self.damaged(&active, start, "the last block is shorter than the segment"));
@@ -280,7 +294,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Batches are in the active segment, whose file reaches to `file_end` at least.
-    fn written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
+    pub(crate) fn written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
         let mut state = self.state.borrow_mut();
         for (batch, slice) in batches {
             let view = BatchView::parse(slice).expect("a batch that was appended is a batch");
@@ -317,12 +331,16 @@ impl<D: Disk> LogInner<D> {
     /// Closes the active segment, if there is one, and opens the next at the end of what is written. Both are durable when it returns.
     pub(crate) async fn roll(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
+        shared.retained.sync_tombstones().await?;
         self.ensure_directory().await?;
         let active = self.state.borrow().segments.last().copied();
         if let Some(active) = active {
             if active.is_shared && active.size == 0 {
                 // There is nothing to close: the next segment would have its name.
                 return self.part_from_backup(&active).await;
+            }
+            if self.has_spans_from(&active, active.size - active.size % BLOCK as u64) {
+                self.write(WriteMode::Flush, &[], None).await?;
             }
             let file = self.segment_for_writing(active.base_offset).await?;
             self.trim(&file, &active).await?;
@@ -386,7 +404,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Gives an active segment that a backup shares a file of its own.
     async fn part_from_backup(&self, active: &SegmentMeta) -> Result<(), StorageError> {
-        copy_segment(&self.shared.disk, &self.directory(), active.base_offset, active.size).await?;
+        self.copy_segment(active.base_offset, active.size).await?;
         self.shared.files.remove(self.segment_key(active));
         self.state.borrow_mut().parted_from_backup();
         Ok(())

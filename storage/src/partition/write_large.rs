@@ -50,19 +50,19 @@ impl<D: Disk> LogInner<D> {
         durability: Durability,
     ) -> Option<Bypass> {
         let shared = &self.shared;
-        let is_busy = state.sample_backlog(size, shared.config.busy_log_bytes);
+        let is_busy =
+            shared.is_bypassing_journal() && state.sample_backlog(size, shared.config.busy_log_bytes);
         // Compaction exchanges segments while nobody writes to the log.
         if durability != Durability::Sync || state.config.cleanup_compact {
             return None;
         }
-        if size >= shared.config.large_batch_bytes {
-            return Some(Bypass::Large);
-        }
-        if !is_busy || state.has_gaps {
-            return None;
-        }
-        add(&shared.counters.busy_bytes, size as u64);
-        shared.is_bypassing_journal().then_some(Bypass::Grouped)
+        let bypass = match size >= shared.config.large_batch_bytes {
+            true => Bypass::Large,
+            false => Some(Bypass::Grouped).filter(|_| is_busy && !state.has_gaps)?,
+        };
+        // A segment with holes is not preallocated, so the attempt would only copy the log's other batches.
+        let has_holes = state.segments.last().is_some_and(|active| self.has_spans_from(active, 0));
+        (!has_holes || size as u64 > shared.journal.payload_bytes_max()).then_some(bypass)
     }
 
     /// Gives a batch its place in the log's segment, if that is possible now. `patch` gives the copy its offsets.

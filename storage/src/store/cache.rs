@@ -3,9 +3,9 @@
 //! Recent batches are read from here. A commit is pinned until all its batches are in synced segments; after that it may go, oldest first,
 //! when the bound is passed. Cold reads never enter, so a consumer that reads from the beginning cannot evict the hot tail.
 //! Small batches of many partitions share a commit's buffer, so no small batch keeps a large buffer for itself.
-//! Pure: knows bytes, sequences and the indexes of the logs that a commit touched, nothing of journals or files.
+//! Pure: knows bytes, sequences and the indexes of the logs that a commit touched, and where it was written.
 
-use crate::{disk::FrozenBuf, partition::tail::own_buffer_number};
+use crate::{disk::FrozenBuf, journal::FileSeq, partition::tail::own_buffer_number};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -17,6 +17,8 @@ struct CachedCommit {
     seq: u64,
     /// `None` until the journal has frozen the buffer.
     data: Option<Bytes>,
+    /// Where it is in the journal. `None` for a commit that was replayed.
+    place: Option<(FileSeq, u32)>,
     /// Batches that bypassed the journal: the commit only names them.
     large_batches: Vec<BypassedBatch>,
     /// What keeping `data` and the others costs: the capacity of the whole buffers.
@@ -104,6 +106,7 @@ impl CommitCache {
                 self.commits.push_back(CachedCommit {
                     seq,
                     data: None,
+                    place: None,
                     large_batches: Vec::new(),
                     retained_bytes: 0,
                     touched: vec![log],
@@ -122,6 +125,18 @@ impl CommitCache {
             self.retained_bytes += retained_bytes;
             self.pinned_bytes += retained_bytes;
         }
+    }
+
+    /// Commit `seq` is written at `position` of a journal file.
+    pub fn place(&mut self, seq: u64, file: FileSeq, position: u32) {
+        if let Some(i) = self.find(seq) {
+            self.commits[i].place = Some((file, position));
+        }
+    }
+
+    /// Where commit `seq` begins in this journal file, if it is known to be there.
+    pub fn position_in(&self, seq: u64, file: FileSeq) -> Option<u32> {
+        self.commits[self.find(seq)?].place.filter(|(found, _)| *found == file).map(|(_, position)| position)
     }
 
     /// How many large batches commit `seq` names.
@@ -159,6 +174,11 @@ impl CommitCache {
         }
         let data = self.commits[self.find(seq)?].data.as_ref()?;
         Some(data.slice(at as usize..at as usize + len as usize))
+    }
+
+    /// About how many bytes are kept of commit `seq` and the later ones.
+    pub fn bytes_from(&self, seq: u64) -> usize {
+        self.find(seq).map_or(0, |i| self.retained_bytes / self.commits.len() * (self.commits.len() - i))
     }
 
     /// The logs that commit `seq` touched.

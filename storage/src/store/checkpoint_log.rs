@@ -2,10 +2,10 @@
 
 use crate::{
     data_dir::FormatVersion,
-    disk::{Disk, DiskFile, OpenMode},
+    disk::Disk,
     error::StorageError,
     partition::state::Availability,
-    record_log::{RecordLog, decode_file},
+    record_log::{self, RecordLog},
     store::{
         checkpoint::{
             Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, covers_record, in_use_record,
@@ -134,12 +134,10 @@ impl<D: Disk> CheckpointLog<D> {
 /// Reads the checkpoints in `dir` without changing anything.
 pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Checkpoints, StorageError> {
     let path = dir.join(FILE_NAME);
-    let file = match disk.open(&path, OpenMode::READ).await {
-        Err(error) if error.is_not_found() => return Ok(Checkpoints::default()),
-        opened => opened?,
-    };
-    let content = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
-    decode(&path, &decode_file(&path, &content)?)
+    match record_log::read(disk, &path).await {
+        Err(StorageError::Disk(error)) if error.is_not_found() => Ok(Checkpoints::default()),
+        records => decode(&path, &records?),
+    }
 }
 
 fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {

@@ -27,6 +27,7 @@ impl<D: Disk> Shared<D> {
         self.gates.commit_began();
         let data = commit.buffer.slice(..commit.bytes);
         self.cache.borrow_mut().freeze(commit.seq.0, data, commit.buffer.capacity());
+        self.cache.borrow_mut().place(commit.seq.0, commit.file_seq, commit.position);
         self.frozen_commit.set(commit.seq.0);
         self.frozen.notify_all();
         self.observe(CommitEvent::Readable);

@@ -8,7 +8,7 @@ use crate::clock::WallClockMs;
 use crate::config::LogConfig;
 use crate::data_dir::FormatVersion;
 use crate::journal::{Durability, JournalConfig};
-use crate::store::{Device, JournalBypass};
+use crate::store::Device;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
 /// The metadata's view of a partition that the disk holds data of.
@@ -28,6 +28,17 @@ impl TopicStatus {
     pub(crate) fn is_live(self) -> bool {
         matches!(self, Self::Live | Self::Tiered)
     }
+}
+
+/// How the store avoids writing small batches twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JournalBypass {
+    /// While the disk is saturated, journal files are [retained](crate::retained) instead of being copied. Needs format version 3.
+    Auto,
+    /// Those of busy logs are written directly to their segments. Needs format version 2.
+    Always,
+    /// It does not.
+    Off,
 }
 
 /// Who moves the high watermark.
@@ -74,8 +85,10 @@ pub struct StoreConfig {
     pub large_batch_bytes: usize,
     /// A log is busy while this much of it waits for the disk on average. Bytes.
     pub busy_log_bytes: u64,
-    /// When the smaller batches of busy logs are written like large ones. Needs format version 2.
+    /// How smaller batches are written only once.
     pub journal_bypass: JournalBypass,
+    /// The disk always counts as saturated, and any file is worth retaining. For tests.
+    pub retains_eagerly: bool,
     /// A log keeps as many files of deleted segments, to write them again, as it has filled segments within this time. Milliseconds.
     pub recycle_ms: i64,
     /// Smaller files are not worth that. Bytes.
@@ -124,6 +137,7 @@ impl StoreConfig {
             large_batch_bytes: 256 << 10,
             busy_log_bytes: 24 << 10,
             journal_bypass: JournalBypass::Auto,
+            retains_eagerly: false,
             recycle_ms: 300_000,
             recycle_from_bytes: 16 << 20,
             sync_together_from: 64,
@@ -237,6 +251,12 @@ pub struct StoreStats {
     pub direct_bytes: u64,
     /// Whether the small batches of busy logs do so at present.
     pub is_bypassing_journal: bool,
+    /// Bytes of batches that were left in retained journal files instead of being copied.
+    pub retained_bytes: u64,
+    /// Those of them that are still there.
+    pub undrained_bytes: u64,
+    /// Retained journal files.
+    pub retained_files: usize,
     /// Segments that were begun in the file of a deleted one.
     pub recycled_segments: u64,
     /// Bytes of commits written to the journal, in whole blocks.

@@ -42,17 +42,27 @@ pub(crate) async fn run<D: Disk>(
     checkpoints: Rc<CheckpointLog<D>>,
 ) -> Result<(), StorageError> {
     loop {
-        let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
-        shared.flush_wanted.wait_until(|| is_over() || shared.needs_flush()).await;
+        if !shared.needs_flush() {
+            shared.saturation.borrow_mut().flusher_is_idle();
+        }
+        shared.flush_wanted.wait_until(|| shared.is_over() || shared.needs_flush()).await;
         // Shards take turns with many logs: a commit would otherwise wait behind the new inodes and the syncs of all of them.
-        let has_many = shared.dirty.borrow().len() >= shared.config.sync_together_from;
-        let urgent = shared.flush_wanted.wait_until(|| is_over() || shared.is_pressed());
+        let has_many =
+            shared.dirty.borrow().len() >= shared.config.sync_together_from && !shared.is_retaining();
+        let urgent = shared.flush_wanted.wait_until(|| shared.is_over() || shared.is_pressed());
         let _turn = if has_many { shared.gates.round(urgent).await } else { None };
         shared.check_healthy()?;
         if shared.switches.closing.get() {
             return Ok(());
         }
-        match flush_round(&shared, &checkpoints, shared.next_round_end(), shared.next_round_logs()).await {
+        let used_files = shared.journal.pressure().used_files;
+        shared.saturation.borrow_mut().round_begins(used_files, shared.is_pressed(), shared.now_ms.get());
+        shared.journal.set_zero_fills(!shared.is_retaining());
+        let round = match shared.file_to_retain() {
+            Some(_) => Round::Retain,
+            None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs() },
+        };
+        match flush_round(&shared, &checkpoints, round).await {
             Ok(()) => shared.switches.is_out_of_space.set(false),
             Err(StorageError::Disk(error)) if error.is_out_of_space() => {
                 shared.note_out_of_space(&error.into());
@@ -76,6 +86,9 @@ impl<D: Disk> Shared<D> {
     }
 
     fn is_filling_up(&self) -> bool {
+        if self.is_retaining() {
+            return self.file_to_retain().is_some() || self.is_pressed();
+        }
         let dirty = self.dirty.borrow();
         let Some(oldest) = dirty.oldest().filter(|_| dirty.len() > self.config.round_logs) else {
             return self.journal.pressure().fullness() > 0.5
@@ -100,16 +113,34 @@ impl<D: Disk> Shared<D> {
     }
 }
 
-/// Brings what is durable of commits up to `up_to` into the synced segments of at most `logs_max` logs, and releases the commits that no other log needs.
+/// What a round does.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Round {
+    /// Copies what is durable of commits up to `up_to`, for at most `logs_max` logs.
+    Copy { up_to: u64, logs_max: usize },
+    /// [Retains](super::retain) the oldest journal file, and copies what cannot stay in it.
+    Retain,
+}
+
+impl Round {
+    pub const COPY_ALL: Round = Round::Copy { up_to: u64::MAX, logs_max: usize::MAX };
+}
+
+/// Makes commits durable in segments, and releases those that no other log needs.
 pub(crate) async fn flush_round<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &CheckpointLog<D>,
-    up_to: u64,
-    logs_max: usize,
+    round: Round,
 ) -> Result<(), StorageError> {
     let _lock = shared.maintenance.lock().await;
     shared.check_healthy()?;
-    let up_to = up_to.min(shared.durable.get());
+    let (up_to, logs_max, retained) = match round {
+        Round::Copy { up_to, logs_max } => (up_to.min(shared.durable.get()), logs_max, None),
+        Round::Retain => {
+            let Some(file) = shared.file_to_retain() else { return Ok(()) };
+            (file.last.0, usize::MAX, Some(file))
+        }
+    };
     let taken = shared.dirty.borrow_mut().take_oldest(logs_max);
     let unneeded = shared.dirty.borrow().unneeded_up_to(up_to);
     let releases = Some(unneeded).filter(|unneeded| *unneeded > shared.released.get());
@@ -117,6 +148,9 @@ pub(crate) async fn flush_round<D: Disk>(
     shared.dirty_since_ms.set(None);
     let flushed = async {
         let logs: Vec<LogIndex> = taken.iter().map(|log| log.index).collect();
+        if let Some(file) = &retained {
+            shared.retain(file, &logs).await?;
+        }
         flush_log_set(shared, &logs, up_to).await?;
         checkpoints.write(shared, checkpoint_of(shared, &logs), releases).await
     };
@@ -132,6 +166,7 @@ pub(crate) async fn flush_round<D: Disk>(
     shared.evict();
     add(&shared.counters.flush_rounds, 1);
     shared.throttle.refill();
+    shared.retained.changed.notify_all();
     shared.room.notify_all();
     Ok(())
 }

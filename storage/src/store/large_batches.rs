@@ -12,7 +12,7 @@
 //! Where that cannot be done at once (no segment yet, one that is to be closed, no space reserved in it) the batch goes into the journal as any other, and
 //! the log is prepared for the next one. A batch that no journal file can hold is refused instead, and the log is prepared for that very one, which has to come again. Where the disk is full while a commit waits, it goes on waiting until there is space. Nothing but speed depends on the planned place: if it turns out to be another one the bytes are copied there.
 //!
-//! Under load, the small batches of a [busy](crate::partition::backlog) log take the same path if the shard has [chosen](super::bypass) so. They wait until the
+//! Under load, the small batches of a [busy](crate::partition::backlog) log take the same path with [`JournalBypass::Always`](super::JournalBypass). They wait until the
 //! previous commit is durable, and are then copied into one write per log: group commit for segments.
 //!
 //! Batches of compacted topics always go through the journal, and so do all batches with [`Durability::Write`](crate::journal::Durability::Write).
@@ -25,7 +25,7 @@
 //! and ordinary writes with a sync of their own instead of O_DSYNC.
 
 use crate::{
-    disk::{Disk, PackedBuf},
+    disk::{Disk, IoBuf},
     error::StorageError,
     store::{
         StoreConfig,
@@ -65,7 +65,7 @@ pub(crate) struct LargeBatchQueue {
     pub gate: ByteGate,
     /// Bounds the logs that are written at once, and so their open files.
     pub writers: ByteGate,
-    pack: RefCell<Option<PackedBuf>>,
+    pack: RefCell<Option<IoBuf>>,
     pack_bytes: usize,
 }
 
@@ -85,13 +85,15 @@ impl LargeBatchQueue {
     /// Copies a small batch behind the previous one. `patch` edits the copy.
     pub fn pack(&self, disk: &impl Disk, batch: &[u8], patch: impl FnOnce(&mut [u8])) -> BypassedBatch {
         let mut pack = self.pack.borrow_mut();
-        let full = pack.take_if(|pack| pack.free_bytes() < batch.len());
-        let pack = pack.get_or_insert_with(|| PackedBuf::new(disk.alloc(self.pack_bytes.max(batch.len()))));
-        let batch = pack.add(batch.len(), |copy| {
-            copy.copy_from_slice(batch);
-            patch(copy);
-        });
-        BypassedBatch::Packed { batch, skipped_bytes: full.map_or(0, |full| full.free_bytes()) }
+        let full = pack.take_if(|pack| pack.len() < batch.len());
+        let mut copy =
+            pack.get_or_insert_with(|| disk.alloc(self.pack_bytes.max(batch.len()))).split_to(batch.len());
+        copy.copy_from_slice(batch);
+        patch(&mut copy);
+        BypassedBatch::Packed {
+            batch: copy.freeze().slice(..),
+            skipped_bytes: full.map_or(0, |full| full.len()),
+        }
     }
 
     /// Has the large batches of a log written.

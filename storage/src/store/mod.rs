@@ -6,11 +6,13 @@
 //! | `config` | settings, partition specs, reports, figures |
 //! | `shared` | what all logs share |
 //! | `commits` | what happens when the journal begins to write a commit, and when its sync returns |
-//! | [`cache`] | the tail cache over the journal's commit buffers |
+//! | [`cache`], `cache_demand` | the tail cache over the journal's commit buffers; how much of it readers need |
 //! | `segment_files` | open segment files and loaded indexes |
 //! | `read_ahead` | what readers of cold data will want next |
 //! | `flusher`, `dirty`, `together` | rounds of flushing; which logs are next; many logs synced with the file system as a whole |
-//! | `large_batches`, `bypass` | batches that are written straight to segments; whether those of busy logs are |
+//! | `saturation`, `retain` | whether the disk can write each byte twice; keeping journal files if it cannot |
+//! | `drain`, `retained_recovery` | copying retained files to segments: later, and at a start |
+//! | `large_batches` | batches that are written straight to segments |
 //! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
 //! | `recovery`, `journal_summary` | from checkpoints, segments and journal to logs that can be served |
 //! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
@@ -27,8 +29,8 @@
 //! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted or unknown ones |
 //! | `reassigned` | removed replicas of tiered partitions, until their chunks are verified |
 
-mod bypass;
 pub mod cache;
+mod cache_demand;
 pub(crate) mod checkpoint;
 mod checkpoint_log;
 mod commits;
@@ -37,6 +39,7 @@ pub(crate) mod config;
 mod device;
 mod dirty;
 pub(crate) mod disk_gates;
+mod drain;
 pub(crate) mod flusher;
 mod format;
 mod journal_summary;
@@ -51,7 +54,10 @@ pub(crate) mod read_ahead;
 mod reassigned;
 mod recovery;
 pub(crate) mod reservations;
+mod retain;
+mod retained_recovery;
 mod retention;
+mod saturation;
 pub(crate) mod segment_files;
 mod shard_store;
 pub(crate) mod shared;
@@ -61,9 +67,9 @@ mod strays;
 mod together;
 mod unstable;
 
-pub use bypass::JournalBypass;
 pub use config::{
-    CommitEvent, HighWatermarkMode, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
+    CommitEvent, HighWatermarkMode, JournalBypass, PartitionSpec, RecoveryReport, StoreConfig, StoreStats,
+    TopicStatus,
 };
 pub use device::Device;
 pub use layout::reusable_journal_file_bytes;

@@ -12,6 +12,7 @@ use crate::{
         recover::{Evidence, LogFault},
     },
     record_log::decode_file,
+    retained::Place,
     store::{
         ShardStore,
         checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder},
@@ -134,6 +135,8 @@ impl<D: Disk> ShardStore<D> {
         let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });
         shared.free_name(&log.directory(), id).await?;
         remove_directory(&shared.disk, &log.directory(), id.topic_id).await?;
+        shared.retained.discard(id, Place::MIN..Place::MAX);
+        shared.retained.sync_tombstones().await?;
         if let Some(checkpoint) = &checkpoint {
             let mut record = RecordBuilder::new();
             record.put(&id, checkpoint);

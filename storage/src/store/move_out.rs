@@ -19,10 +19,12 @@ use crate::{
         checkpoint::{PartitionCheckpoint, RecordBuilder},
         move_in::{HANDOVER_FILE, StagedLog, remove_staged},
     },
+    types::Offset,
 };
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    rc::Rc,
 };
 
 /// Size of one read and write. Bytes.
@@ -241,6 +243,9 @@ impl<D: Disk> LogMove<D> {
             Err(error) if error.is_not_found() => return Ok(false),
             opened => opened?,
         };
+        // Only a segment has spans.
+        let segment = parse_file_name(name).filter(|_| file.is_segment).map_or(Offset(-1), |(base, _)| base);
+        let source = self.log.inner.reader(Rc::new(source), segment);
         let copy = disk.open(&path, OpenMode::CREATE).await?;
         let mut position = from;
         while position < file.bytes {
@@ -268,7 +273,6 @@ impl<D: Disk> LogMove<D> {
             copy.sync_data().await?;
         }
         copy.close().await?;
-        source.close().await?;
         Ok(true)
     }
 }

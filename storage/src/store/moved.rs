@@ -7,6 +7,7 @@ use crate::{
     disk::Disk,
     error::StorageError,
     partition::directory::{is_doomed_name, read_metadata, remove_directory},
+    retained::Place,
     store::{ShardStore, TopicStatus},
     types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition},
 };
@@ -58,6 +59,7 @@ impl<D: Disk> ShardStore<D> {
             self.durable(commit).await?;
         }
         for (id, directory) in &moved {
+            self.shared.retained.discard(*id, Place::MIN..Place::MAX);
             tracing::info!(partition = %id, "removed partition that was reassigned to other brokers");
             if let Some(directory) = directory {
                 remove_directory(&self.shared.disk, directory, id.topic_id).await?;

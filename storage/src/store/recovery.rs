@@ -25,6 +25,7 @@ use crate::{
         state::{Availability, PlacedBatch},
         tail::{TailBatch, whole_seconds},
     },
+    retained::Place,
     store::{
         cache::{CommitCache, LogIndex},
         checkpoint::Checkpoints,
@@ -247,6 +248,7 @@ async fn discard<D: Disk>(
     log: &LogInner<D>,
     found: Option<Surveyed>,
 ) -> Result<Option<Surveyed>, StorageError> {
+    log.shared.retained.discard(log.id, Place::MIN..Place::MAX);
     let directory = log.directory();
     let metadata = found.as_ref().and_then(|found| found.content.as_deref());
     if metadata.and_then(parse_metadata) != Some(log.id.topic_id) {

@@ -216,10 +216,13 @@ impl Reservations {
 
 /// Releases excess and idle reservations, until the store is closed.
 pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
-    let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
     loop {
-        shared.space.wanted.wait_until(|| is_over() || shared.reservations.is_release_requested.take()).await;
-        if is_over() {
+        shared
+            .space
+            .wanted
+            .wait_until(|| shared.is_over() || shared.reservations.is_release_requested.take())
+            .await;
+        if shared.is_over() {
             return shared.check_healthy();
         }
         if shared.has_excess() {

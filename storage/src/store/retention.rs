@@ -11,6 +11,7 @@ use crate::{
         retention::{RetentionDecision, RetentionReason},
         segment::SegmentMeta,
     },
+    retained::Place,
     store::{ShardStore, flusher::checkpoint_logs},
     wake::yield_now,
 };
@@ -106,6 +107,7 @@ impl<D: Disk> ShardStore<D> {
         // A checkpoint that names a segment must not outlive it.
         checkpoint_logs(&self.shared, &self.checkpoints, &[log.index]).await?;
         for segment in doomed {
+            self.shared.retained.discard(log.id, Place::segment(segment.base_offset));
             let kept = async {
                 if log.wants_spare(&segment) {
                     self.exclude_first_release().await?;
@@ -122,7 +124,7 @@ impl<D: Disk> ShardStore<D> {
             report.deleted_segments += 1;
             report.deleted_bytes += segment.size;
         }
-        Ok(())
+        self.shared.retained.try_sync_tombstones().await
     }
 
     /// Takes the oldest segment out of the log. False: not now.

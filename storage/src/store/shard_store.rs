@@ -1,10 +1,10 @@
 //! [`ShardStore`]: opening, the table of partitions, and the end.
 
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, path::Path, rc::Rc};
 
 use futures::{
     FutureExt,
-    future::{LocalBoxFuture, try_join},
+    future::{LocalBoxFuture, try_join, try_join3},
 };
 use uuid::Uuid;
 
@@ -19,19 +19,25 @@ use crate::partition::log::{LogInner, PartitionLog, directory_name};
 use crate::partition::read_cold;
 use crate::partition::recover::{Evidence, LogFault};
 use crate::partition::state::Availability;
+use crate::retained::{Place, Retained};
 use crate::store::checkpoint::Checkpoints;
 use crate::store::checkpoint_log::{self, CheckpointLog};
 use crate::store::config::{
     CommitEvent, PartitionSpec, RecoveryReport, StoreConfig, StoreStats, TopicStatus,
 };
+use crate::store::disk_gates::DiskGates;
+use crate::store::flusher::Round;
 use crate::store::layout::Layout;
 use crate::store::recovery::{
     JOURNAL_LOST_FILE, Replay, are_checkpoints_lost, is_journal_lost, recover_logs, recover_without_journal,
     release,
 };
 use crate::store::shared::Shared;
-use crate::store::{flusher, large_batches};
+use crate::store::{drain, flusher, large_batches};
 use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
+
+/// The most of the cache that readers of retained files may use.
+const RETAINED_BLOCK_BYTES_MAX: usize = 512 << 20;
 
 /// The data of one shard: its journal and the logs of its partitions. Belongs to one executor. Dropping it without
 /// [`shutdown`](ShardStore::shutdown) is like a crash: nothing acknowledged is lost, the next start takes longer.
@@ -102,7 +108,15 @@ impl<D: Disk> ShardStore<D> {
         let was_opened = config.was_opened;
         let mut has_lost_checkpoints = !is_migrating && are_checkpoints_lost(&checkpoints, &scan, was_opened);
         let shard = config.shard;
-        let shared = Shared::new(disk.clone(), config, journal, now_ms);
+        let gates = Rc::new(DiskGates::new(config.device.clone()));
+        let block_bytes = (config.cache_bytes / 2).min(RETAINED_BLOCK_BYTES_MAX);
+        let load_retained = async |dir: &Path| {
+            Retained::load(disk.clone(), dir, Rc::clone(&gates), block_bytes, now_ms).await
+        };
+        let retained = load_retained(&dir).await?;
+        let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
+        shared.keep_damaged_files(&shared.retained).await?;
+        shared.retained.tidy().await?;
         shared.switches.migrating.set(is_migrating);
         shared.switches.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
         for spec in &wanted {
@@ -110,10 +124,13 @@ impl<D: Disk> ShardStore<D> {
         }
 
         let mut report = RecoveryReport { is_migrating, ..RecoveryReport::default() };
-        let mut old_scans = Vec::new();
+        let (mut old_scans, mut old_retained) = (Vec::new(), Vec::new());
         if is_migrating {
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
+                let retained = load_retained(&old_dir).await?;
+                shared.take_over_spans(&retained).await?;
+                old_retained.push(retained);
                 let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
                     has_lost_checkpoints |= was_opened;
                     continue;
@@ -135,6 +152,10 @@ impl<D: Disk> ShardStore<D> {
         report.was_clean = checkpoints.is_clean && !is_migrating;
         let mut scans: Vec<_> = old_scans.iter_mut().chain([&mut scan]).collect();
         let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
+        for retained in old_retained.iter().chain([&shared.retained]) {
+            shared.settle_unwanted_spans(retained).await?;
+        }
+        drop(old_retained);
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
             recover_without_journal(&shared, &checkpoints).await?;
         }
@@ -194,8 +215,11 @@ impl<D: Disk> ShardStore<D> {
     pub fn run(&self) -> Vec<LocalBoxFuture<'static, Result<(), StorageError>>> {
         let (shared, checkpoints) = (self.shared.clone(), self.checkpoints.clone());
         let journal = self.shared.journal.clone();
-        let segments =
-            try_join(flusher::run(shared.clone(), checkpoints), large_batches::run(shared.clone()));
+        let segments = try_join3(
+            flusher::run(shared.clone(), checkpoints),
+            large_batches::run(shared.clone()),
+            drain::run(shared.clone()),
+        );
         let cold = read_cold::run(shared.clone()).boxed_local();
         let space = try_join(super::space::run(shared.clone()), super::reservations::run(shared.clone()));
         let space = space.map(|outcome| outcome.map(drop)).boxed_local();
@@ -223,6 +247,8 @@ impl<D: Disk> ShardStore<D> {
         let log = insert_log(&self.shared, &spec);
         if has_directory {
             adopt(&log).await?;
+        } else {
+            self.shared.retained.discard(log.id, Place::MIN..Place::MAX);
         }
         Ok(PartitionLog { inner: log })
     }
@@ -248,7 +274,11 @@ impl<D: Disk> ShardStore<D> {
     pub async fn set_aside_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
         {
+            // Most of it without the lock, which would stop the flusher.
+            log.preserve_spans().await?;
             let _lock = log.lock_flushed().await?;
+            log.preserve_spans().await?;
+            self.shared.retained.try_sync_tombstones().await?;
             let _writing = log.writing().await;
             log.state.borrow_mut().deleted();
             let (disk, directory) = (&self.shared.disk, log.directory());
@@ -277,6 +307,7 @@ impl<D: Disk> ShardStore<D> {
 
         let _lock = self.shared.maintenance.lock().await;
         let _writing = log.writing().await;
+        self.shared.retained.discard(*id, Place::MIN..Place::MAX);
         self.checkpoints.write_deleted(id).await?;
         remove_directory(&self.shared.disk, &log.directory(), id.topic_id).await?;
         self.shared.files.remove_log(log.index);
@@ -391,9 +422,13 @@ impl<D: Disk> ShardStore<D> {
         self.shared.now_ms.set(now_ms);
         self.shared.proven_ms.set(proven_ms);
         self.shared.gates.tick(self.shared.is_pressed());
-        self.shared.bypass.borrow_mut().tick(self.shared.write_counters());
+        self.shared.saturation.borrow_mut().tick(now_ms, self.shared.counters.appended_bytes.get());
+        self.shared.count_spans();
+        self.shared.cache_demand.borrow_mut().tick(now_ms);
         self.shared.read_ahead.borrow_mut().expire(now_ms);
         self.shared.check_space().await?;
+        self.shared.retained.tick(now_ms);
+        self.shared.evict();
         self.shared.journal.retry_upkeep();
         if self.shared.sync_due_ms.get().is_some_and(|due_ms| now_ms >= due_ms) {
             self.shared.sync_due_ms.set(None);
@@ -413,7 +448,7 @@ impl<D: Disk> ShardStore<D> {
     /// # Errors
     /// As the flusher's: final.
     pub async fn flush(&self) -> Result<(), StorageError> {
-        flusher::flush_round(&self.shared, &self.checkpoints, u64::MAX, usize::MAX).await
+        flusher::flush_round(&self.shared, &self.checkpoints, Round::COPY_ALL).await
     }
 
     /// Takes no more data, waits until all is durable, flushes it, writes indexes and the mark that makes the next start quick. The loops of
@@ -432,6 +467,7 @@ impl<D: Disk> ShardStore<D> {
         shared.space.wanted.notify_all();
         shared.room.notify_all();
         shared.large_batches.wake();
+        shared.retained.changed.notify_all();
         self.flush().await?;
         {
             let _lock = shared.maintenance.lock().await;
@@ -439,6 +475,7 @@ impl<D: Disk> ShardStore<D> {
             flusher::for_each(&logs, shared.config.logs_at_once(16), async |log| log.settle().await).await?;
         }
         shared.remove_spares().await?;
+        shared.retained.try_sync_tombstones().await?;
         shared.journal.shutdown().await?;
         self.checkpoints.rewrite(shared, true).await?;
         shared.files.clear();
@@ -513,6 +550,9 @@ impl<D: Disk> ShardStore<D> {
             segment_written_bytes: counters.segment_written_bytes.get(),
             direct_bytes: counters.direct_bytes.get(),
             is_bypassing_journal: shared.is_bypassing_journal(),
+            retained_bytes: counters.retained_bytes.get(),
+            undrained_bytes: shared.retained.table().files().values().map(|file| file.live_bytes).sum(),
+            retained_files: shared.retained.table().files().len(),
             journal_written_bytes: shared.journal.written_bytes(),
             recycled_segments: counters.recycled_segments.get(),
             segment_syncs: counters.segment_syncs.get(),
@@ -577,7 +617,7 @@ fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogIn
 /// What an old generation's shard has checkpointed; `None` if it never ran.
 async fn read_old<D: Disk>(
     disk: &D,
-    dir: &std::path::Path,
+    dir: &Path,
     format: FormatVersion,
 ) -> Result<Option<Checkpoints>, StorageError> {
     let entries = match disk.list(dir).await {
@@ -599,7 +639,7 @@ async fn read_old<D: Disk>(
     }
 }
 
-async fn remove_stale<D: Disk>(disk: &D, dir: &std::path::Path) -> Result<(), StorageError> {
+async fn remove_stale<D: Disk>(disk: &D, dir: &Path) -> Result<(), StorageError> {
     match disk.list(dir).await {
         Err(error) if error.is_not_found() => Ok(()),
         Err(error) => Err(error.into()),

@@ -7,10 +7,11 @@ use crate::{
     error::StorageError,
     journal::{CommitSeq, Journal, Pressure},
     partition::{log::LogInner, state::LogState},
+    retained::Retained,
     store::{
-        bypass::{BypassChoice, WriteCounters},
         cache::{CommitCache, LogIndex},
-        config::{CommitEvent, StoreConfig},
+        cache_demand::CacheDemand,
+        config::{CommitEvent, JournalBypass, StoreConfig},
         dirty::{DirtyLog, DirtyLogs},
         disk_gates::DiskGates,
         large_batches::LargeBatchQueue,
@@ -18,6 +19,7 @@ use crate::{
         producers::ProducerLimit,
         read_ahead::{PieceRead, ReadAhead},
         reservations::Reservations,
+        saturation::Saturation,
         segment_files::FileCache,
         spares::Spares,
     },
@@ -35,9 +37,6 @@ use std::{
 /// Besides what waits in the journals, so much stays free of the space that `low_space_bytes` reserves, if that is enough: for indexes, checkpoints, metadata.
 const RESERVE_SPARE_BYTES: u64 = 64 << 20;
 
-/// A shard is under load if its busy logs append this multiple of `busy_log_bytes` per second.
-const LOAD_FACTOR: u64 = 128;
-
 /// Counters since the store was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -47,8 +46,8 @@ pub(crate) struct Counters {
     pub flushed_bytes: Cell<u64>,
     /// In whole blocks, the last one of a segment each time that it is written.
     pub segment_written_bytes: Cell<u64>,
-    /// Of small batches that could bypass the journal because their log was busy.
-    pub busy_bytes: Cell<u64>,
+    /// Of batches that were left in retained files.
+    pub retained_bytes: Cell<u64>,
     /// Of batches that went straight to segments.
     pub direct_bytes: Cell<u64>,
     pub recycled_segments: Cell<u64>,
@@ -83,6 +82,9 @@ pub(crate) struct Switches {
     pub can_sync_all: Cell<bool>,
     /// The last flush found no space; not tried again before the clock has moved on.
     pub flush_blocked: Cell<bool>,
+    /// The file system has no hard links.
+    pub cannot_retain: Cell<bool>,
+    pub has_too_many_spans: Cell<bool>,
     pub failed: RefCell<Option<StorageError>>,
 }
 
@@ -94,6 +96,7 @@ pub(crate) struct Shared<D: Disk> {
     pub config: StoreConfig,
     pub journal: Journal<D>,
     pub cache: RefCell<CommitCache>,
+    pub cache_demand: RefCell<CacheDemand>,
     pub files: FileCache<D::File>,
     pub spares: RefCell<Spares>,
     pub read_ahead: RefCell<ReadAhead>,
@@ -154,7 +157,8 @@ pub(crate) struct Shared<D: Disk> {
     pub commit_observer: RefCell<Option<CommitObserver>>,
     /// Large batches that go straight to segments.
     pub large_batches: LargeBatchQueue,
-    pub bypass: RefCell<BypassChoice>,
+    pub retained: Rc<Retained<D>>,
+    pub saturation: RefCell<Saturation>,
     /// Wakes who waits for a commit to begin: its bytes can be read then.
     pub frozen: Notify,
     /// Wakes those who wait until nobody writes to a log's segments.
@@ -171,21 +175,25 @@ pub(crate) struct Shared<D: Disk> {
 }
 
 impl<D: Disk> Shared<D> {
-    pub fn new(disk: D, config: StoreConfig, journal: Journal<D>, now_ms: MonotonicMs) -> Rc<Self> {
+    pub fn new(
+        disk: D,
+        config: StoreConfig,
+        journal: Journal<D>,
+        retained: Rc<Retained<D>>,
+        now_ms: MonotonicMs,
+    ) -> Rc<Self> {
         let throttle = Throttle::new(2 * config.journal.max_commit_bytes, config.cache_bytes / 10);
         Rc::new(Self {
             files: FileCache::new(config.max_open_files, config.index_cache_bytes),
             read_ahead: RefCell::new(ReadAhead::new(config.read_ahead_bytes)),
-            bypass: RefCell::new(BypassChoice::new(
-                config.journal_bypass,
-                config.busy_log_bytes.saturating_mul(LOAD_FACTOR),
-            )),
+            saturation: RefCell::default(),
             large_batches: LargeBatchQueue::new(&config),
             spares: RefCell::default(),
             reservations: Reservations::new(&config),
             pieces_wanted: RefCell::default(),
             piece_wanted: Notify::default(),
-            gates: Rc::new(DiskGates::new(config.device.clone())),
+            gates: Rc::clone(&retained.gates),
+            retained,
             producer_expiration_ms: Cell::new(config.producer_expiration_ms),
             producers: ProducerLimit::new(now_ms),
             external_bytes: Cell::new(0),
@@ -197,6 +205,7 @@ impl<D: Disk> Shared<D> {
             config,
             journal,
             cache: RefCell::default(),
+            cache_demand: RefCell::default(),
             switches: Switches::default(),
             counters: Counters::default(),
             logs: RefCell::default(),
@@ -293,6 +302,11 @@ impl<D: Disk> Shared<D> {
         self.switches.failed.borrow().clone().map_or(Ok(()), Err)
     }
 
+    /// Whether the store's loops have to end.
+    pub fn is_over(&self) -> bool {
+        self.switches.closing.get() || self.switches.failed.borrow().is_some()
+    }
+
     /// Writing or syncing segments has failed. Unless only space lacks, what counts as written may not be synced, and no later sync would say so: nothing may
     /// be released, and no checkpoint written, any more. To be called before the maintenance lock is given back.
     pub fn note_flush_error(&self, error: &StorageError) {
@@ -311,6 +325,7 @@ impl<D: Disk> Shared<D> {
         self.room.notify_all();
         self.frozen.notify_all();
         self.large_batches.wake();
+        self.retained.changed.notify_all();
     }
 
     /// A log with this config is new, or has another config or leader.
@@ -378,16 +393,7 @@ impl<D: Disk> Shared<D> {
     /// Whether the small batches of busy logs go straight to segments at present.
     pub fn is_bypassing_journal(&self) -> bool {
         // The recovery of older releases can overlook a batch that is smaller than a block.
-        self.format_version.get() >= FormatVersion::V2 && self.bypass.borrow().is_active()
-    }
-
-    pub fn write_counters(&self) -> WriteCounters {
-        WriteCounters {
-            write_time: self.disk.write_time(),
-            appended_bytes: self.counters.appended_bytes.get(),
-            busy_bytes: self.counters.busy_bytes.get(),
-            flushed_bytes: self.counters.flushed_bytes.get(),
-        }
+        self.format_version.get() >= FormatVersion::V2 && self.config.journal_bypass == JournalBypass::Always
     }
 
     /// Whether appends will soon have to wait for the flusher.
@@ -421,9 +427,11 @@ impl<D: Disk> Shared<D> {
         // Segment writes in flight, and evicted buffers of which an unsent response still holds a slice.
         let cached = self.cache.borrow().retained_bytes();
         let others =
-            self.disk.used_buffer_bytes().saturating_sub(cached + waiting).min(self.config.cache_bytes / 2);
+            self.disk.used_buffer_bytes().saturating_sub(cached + waiting) + self.retained.cached_bytes();
+        let others = others.min(self.config.cache_bytes / 2);
         let taken = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
-        let evicted = self.cache.borrow_mut().evict(self.config.cache_bytes.saturating_sub(taken));
+        let limit = self.config.cache_bytes.saturating_sub(taken).min(self.cache_demand.borrow().bytes());
+        let evicted = self.cache.borrow_mut().evict(limit);
         for e in evicted {
             if let Some(log) = self.log(e.log) {
                 log.state.borrow_mut().evicted(e.up_to);

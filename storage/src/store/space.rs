@@ -65,12 +65,11 @@ impl SpaceUse {
 
 /// Measures the free space whenever that is due, until the store is closed.
 pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
-    let is_over = || shared.switches.closing.get() || shared.switches.failed.borrow().is_some();
     let mut requests = shared.reservations.measurement_requests();
     loop {
-        let due = shared.space.wanted.wait_until(|| is_over() || shared.space.is_due());
+        let due = shared.space.wanted.wait_until(|| shared.is_over() || shared.space.is_due());
         select(pin!(due), pin!(requests.changed())).await;
-        if is_over() {
+        if shared.is_over() {
             return shared.check_healthy();
         }
         // The next tick reports a lasting error.

@@ -112,6 +112,7 @@ async fn flush_group<D: Disk>(
 
 /// Creates directories and first segments where there are none, whose names become durable with what is written then.
 async fn create_files<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> Result<(), StorageError> {
+    shared.retained.sync_tombstones().await?;
     let has_directory = |log: &&Rc<LogInner<D>>| log.state.borrow().has_directory;
     let has_segment = |log: &&Rc<LogInner<D>>| !log.state.borrow().segments.is_empty();
     let new: Vec<_> = logs.iter().filter(|log| !has_directory(log)).collect();

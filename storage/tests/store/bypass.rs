@@ -4,9 +4,9 @@ use crate::harness::*;
 use futures::{FutureExt, task::LocalSpawnExt};
 use protocol::records::BatchOptions;
 use std::{cell::Cell, collections::VecDeque, rc::Rc};
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::ProvenWallClockMs;
 use storage::{
-    LogConfig, Offset, PartitionSpec, StoreConfig, StoreStats,
+    LogConfig, Offset, PartitionSpec, StoreConfig,
     data_dir::FormatVersion,
     disk::{SimDisk, sim::Survival},
     journal::CommitSeq,
@@ -66,11 +66,6 @@ impl Producer {
             / (after.appended_bytes - before.appended_bytes) as f64
     }
 
-    fn tick(&mut self) -> StoreStats {
-        self.run.pool.run_until(self.run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
-        self.run.store.stats()
-    }
-
     fn assert_survives_a_power_failure(self, disk: &SimDisk) {
         let Producer { run, specs, expected } = self;
         drop(run);
@@ -108,23 +103,9 @@ fn a_log_switches_between_the_paths_with_its_load() {
 }
 
 #[test]
-fn by_default_the_bypass_begins_after_the_journal_was_measured_and_ends_with_the_load() {
-    let disk = SimDisk::new(3);
-    let mut producer = Producer::new(&disk, config(JournalBypass::Auto), 3);
-    for _ in 0..2 {
-        assert_eq!(producer.produce(80, 5, VALUE_BYTES), 0.0);
-        producer.tick();
-    }
-    assert!(producer.produce(80, 5, VALUE_BYTES) > 0.8);
-    assert!(producer.tick().is_bypassing_journal);
-    assert!((0..10).any(|_| !producer.tick().is_bypassing_journal));
-    producer.assert_survives_a_power_failure(&disk);
-}
-
-#[test]
 fn format_version_1_and_the_setting_keep_small_batches_in_the_journal() {
     let old = StoreConfig { format_version: FormatVersion::V1, ..config(JournalBypass::Always) };
-    for config in [old, config(JournalBypass::Off)] {
+    for config in [old, config(JournalBypass::Off), config(JournalBypass::Auto)] {
         assert_eq!(Producer::new(&SimDisk::new(4), config, 1).produce(50, 5, VALUE_BYTES), 0.0);
     }
 }

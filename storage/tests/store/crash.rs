@@ -107,7 +107,7 @@ fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &m
             2 => {
                 let _ = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW)));
             }
-            3 => run.settle(),
+            3 => run.settle_and_drain(),
             4 => {
                 // What a producer that heard nothing does: it sends its last batch once more.
                 let of_producer = |b: &&(Offset, Vec<u8>)| BatchView::parse(&b.1).unwrap().has_producer_id();
@@ -346,12 +346,48 @@ fn random_lives_lose_no_batch_of_a_busy_log() {
     }
 }
 
+/// Some batches go straight to their segment, between those that are retained.
+fn retaining_mixed_config() -> StoreConfig {
+    StoreConfig {
+        sync_together_from: 1,
+        large_batch_bytes: 6000,
+        recycle_from_bytes: 0,
+        ..retaining_config()
+    }
+}
+
+#[test]
+fn nothing_in_retained_files_is_lost_wherever_the_power_fails() {
+    let specs = specs();
+    let mut run = Run::open(&SimDisk::new(1), retaining_config(), specs.clone()).unwrap();
+    work(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
+    let stats = run.store.stats();
+    assert!(
+        stats.retained_bytes > stats.undrained_bytes.max(stats.appended_bytes / 8),
+        "retained and drained: {stats:?}"
+    );
+
+    for at in 1..=lives_with(retaining_config, 1, |_| None, 1, Survival::AnySubset) {
+        lives_with(retaining_config, 1, |life| (life == 0).then_some(at), 1, Survival::AnySubset);
+    }
+}
+
+#[test]
+fn random_lives_lose_nothing_in_retained_files() {
+    for seed in storage::sweep::seeds(600..690) {
+        let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
+        let config = [retaining_config, retaining_mixed_config][seed as usize % 2];
+        lives_with(config, seed, |life| Some(20 + (seed * 7919 + life * 104_729) % 700), 6, survival);
+    }
+}
+
 #[test]
 fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
     let specs = specs();
     let mut recycled = 0;
     for seed in storage::sweep::seeds(0..60) {
-        let config = [direct_config, mixed_config, together_config, bypass_config][seed as usize % 4]();
+        let config = [direct_config, mixed_config, together_config, bypass_config, retaining_config]
+            [seed as usize % 5]();
         let config = StoreConfig { recycle_from_bytes: 0, ..config };
         let (mut disk, mut random) = (SimDisk::new(seed), Random(seed));
         let mut models = vec![Model::default(); PARTITIONS as usize];

@@ -100,6 +100,8 @@ fn what_a_killed_broker_has_written_and_not_synced_is_synced_by_the_next_one() {
         expected.extend(one_more(&mut run, &specs[0], value));
     }
     let synced = run.store.stats().segment_syncs;
+    // No sync completes in the poll that starts it.
+    disk.set_pace(|_| Box::pin(storage::wake::yield_now()));
     {
         let mut flush = Box::pin(run.store.flush());
         while run.store.stats().flushed_bytes == 0 {

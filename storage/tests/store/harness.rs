@@ -54,6 +54,13 @@ pub fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
     config
 }
 
+/// Every journal file is retained, and drained only on request or when it is overdue.
+pub fn retaining_config() -> StoreConfig {
+    let mut config = StoreConfig { retains_eagerly: true, ..small_store_config(0, 1) };
+    (config.journal.file_bytes, config.journal.max_files) = (32 << 10, 8);
+    config
+}
+
 pub fn spec(partition: i32, config: &Rc<LogConfig>) -> PartitionSpec {
     PartitionSpec {
         topic_id: Uuid::from_u128(7),
@@ -160,6 +167,14 @@ impl Run {
     /// Runs everything until nothing moves.
     pub fn settle(&mut self) {
         self.pool.run_until_stalled();
+    }
+
+    /// Lets several retained files accumulate, and then drains them.
+    pub fn settle_and_drain(&mut self) {
+        self.settle();
+        if self.store.stats().retained_files > 1 {
+            let _ = self.pool.run_until(self.store.drain());
+        }
     }
 
     /// Appends, when there is room as a broker does, and waits for the acknowledgement.

@@ -29,6 +29,7 @@ mod recycled;
 mod repair;
 mod replica;
 mod reservations;
+mod retained;
 mod shards;
 mod slowing;
 mod strays;

@@ -9,7 +9,6 @@ use std::{
 };
 use storage::{
     AppendError, Offset, PartitionLog, PartitionSpec, ProducerId, StoreConfig,
-    data_dir::FormatVersion,
     disk::{Disk, SimDisk, sim::Survival},
     store::{LogMove, MoveError, StagedLog, remove_staged, staged_logs},
 };
@@ -42,8 +41,7 @@ impl Node {
             futures::executor::block_on(disk.create_dir_all(&data_dir))?;
             let staged = futures::executor::block_on(staged_logs(disk, &data_dir))?;
             let is_staged = staged.contains(&StagedLog { id, is_complete: true });
-            let config =
-                StoreConfig { data_dir, format_version: FormatVersion::V2, ..small_store_config(0, 1) };
+            let config = StoreConfig { data_dir, ..retaining_config() };
             let mut run = Run::open(disk, config, Vec::from_iter((is_here && !is_staged).then(partition)))?;
             run.pool.run_until(run.store.remove_moved(|_| is_here, |_| true))?;
             if is_here && is_staged {

@@ -18,9 +18,9 @@ use storage::{
 const BATCHES: i64 = 40;
 
 /// Another replica, which has these batches except those within `lacking`.
-struct Peer {
-    content: Vec<u8>,
-    lacking: Range<i64>,
+pub struct Peer {
+    pub content: Vec<u8>,
+    pub lacking: Range<i64>,
 }
 
 impl RecordSource for Peer {
@@ -71,7 +71,7 @@ pub fn remove(disk: &SimDisk, path: &std::path::Path) {
     futures::executor::block_on(disk.remove(path)).unwrap();
 }
 
-fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
+pub fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
     let mut from = Some(Offset::ZERO);
     while let Some(at) = from {
         from = run.pool.run_until(log.verify_segment(at, async |_| ())).unwrap();

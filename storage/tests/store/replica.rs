@@ -394,7 +394,7 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
             0 => {
                 let _ = run.pool.run_until(run.store.flush());
             }
-            1 => run.settle(),
+            1 => run.settle_and_drain(),
             2 | 3 => {
                 let old = model.now().clone();
                 let kept = old.batches.len() - random.below(old.batches.len() as u64 + 1).min(12) as usize;
@@ -514,9 +514,16 @@ fn bypassing() -> StoreConfig {
     StoreConfig { journal_bypass, busy_log_bytes: 400, ..small_store_config(0, 1) }
 }
 
+/// A journal file is full after a few commits, and so between two truncations.
+fn retaining() -> StoreConfig {
+    let mut config = retaining_config();
+    (config.journal.file_bytes, config.journal.max_files) = (20 << 10, 12);
+    config
+}
+
 #[test]
 fn no_cut_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
-    for config in [journal_only, direct, bypassing] {
+    for config in [journal_only, direct, bypassing, retaining] {
         let operations = lives(config, 2, |_| None, 1, Survival::AnySubset);
         assert!(operations > 100, "{operations}");
         for at in 1..=operations {
@@ -527,7 +534,7 @@ fn no_cut_is_undone_and_nothing_durable_is_lost_wherever_the_power_fails() {
 
 #[test]
 fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
-    for config in [journal_only, direct, bypassing] {
+    for config in [journal_only, direct, bypassing, retaining] {
         for at in (1..120).step_by(4) {
             lives(config, 7, |life| if life == 0 { Some(500) } else { Some(at) }, 3, Survival::AnySubset);
         }
@@ -536,8 +543,8 @@ fn no_cut_is_undone_when_recovery_itself_is_interrupted() {
 
 #[test]
 fn random_lives_of_a_follower_lose_nothing_and_bring_nothing_back() {
-    for seed in storage::sweep::seeds(300..354) {
-        let config = [journal_only, direct, bypassing][seed as usize / 3 % 3];
+    for seed in storage::sweep::seeds(300..372) {
+        let config = [journal_only, direct, bypassing, retaining][seed as usize / 3 % 4];
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 900);
         lives(config, seed, crash_at, 6, survival);

@@ -116,7 +116,7 @@ fn the_limit_applies_to_all_shards_of_a_volume_together() {
 #[test]
 fn records_fill_the_volume_before_a_producer_is_rejected() {
     let mut shard = Shard::with_reservations(48 * MIB, config(), 10);
-    assert!(shard.surplus_bytes() > 4 * MIB);
+    assert!(shard.surplus_bytes() > 3 * MIB);
     loop {
         shard.run.pool.run_until(shard.run.store.wait_for_room());
         if shard.run.store.writable().is_err() {

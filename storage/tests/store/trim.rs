@@ -366,7 +366,8 @@ fn free_space_is_measured_between_ticks_under_load() {
 #[test]
 fn unflushed_records_count_as_used_space() {
     let disk = SimDisk::new(7);
-    let (mut run, spec, _) = filled(&disk, small_log_config());
+    let spec = spec(0, &Rc::new(small_log_config()));
+    let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
     run.append_durably(&log, &batch(BatchOptions::default(), 1, 1, 4000, NOW));
     disk.set_free_space((1 << 20) + 1000);

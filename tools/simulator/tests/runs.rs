@@ -46,6 +46,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
         "offsets committed by owners",
         "reads from disk",
         "journal bypasses seen",
+        "retained files seen",
         "jumps of wall clocks",
         "aborted transactions told",
         "compactions",

@@ -158,6 +158,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     };
     store.max_open_files = shard.info().shard_open_segments;
     store.cache_bytes = usize::try_from(shard.info().shard_cache_bytes()).unwrap_or(usize::MAX);
+    store.journal.uses_chunks = store.cache_bytes >= 64 * storage::disk::CHUNK_BYTES;
     store.index_cache_bytes = shard.info().shard_index_cache_bytes();
     store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();
     store.low_space_bytes = config.low_space_bytes.0;

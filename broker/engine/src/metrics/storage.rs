@@ -49,6 +49,12 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "1 while busy partitions write small batches directly to segments.",
             f64::from(stats.is_bypassing_journal),
         ),
+        (
+            "journal_retained_files",
+            "Journal files that are kept instead of being copied to segments.",
+            stats.retained_files as f64,
+        ),
+        ("journal_retained_bytes", "Bytes of batches in those files.", stats.undrained_bytes as f64),
         ("appends_waiting", "Appends waiting for the flusher.", appends_waiting as f64),
         (
             "disk_low_space",
@@ -109,6 +115,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "direct_bytes",
             "Bytes of batches written directly to segments, bypassing the journal.",
             stats.direct_bytes,
+        ),
+        (
+            "retained_bytes",
+            "Bytes of batches left in journal files because the disk was saturated.",
+            stats.retained_bytes,
         ),
         ("recycled_segments", "Segments that reused the file of a deleted segment.", stats.recycled_segments),
         (

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::aborted::Aborted;
 use crate::config::LogConfig;
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::log::{LogInner, PartitionLog};
@@ -562,9 +562,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         }
     }
 
-    async fn pieces(&self, segment: &SegmentMeta) -> Result<Pieces<D::File>, Stop> {
-        let path = self.log.segment_file(segment.base_offset, "log");
-        let file = self.shared().disk.open(&path, OpenMode::READ).await?;
+    async fn pieces(&self, segment: &SegmentMeta) -> Result<Pieces<D>, Stop> {
+        let file = self.log.open_uncached(segment.base_offset).await?;
         Ok(Pieces::new(file, segment.size, self.config.io_buffer_bytes))
     }
 

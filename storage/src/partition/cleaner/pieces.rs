@@ -1,15 +1,16 @@
 //! A segment's batches in pieces of bounded size, each of whole batches.
 
 use crate::{
-    disk::{DiskFile, DiskResult},
+    disk::{Disk, DiskResult},
     partition::scan::MAX_BATCH_BYTES,
+    retained::SegmentReader,
 };
 use bytes::Bytes;
 use protocol::records::{BatchError, BatchView};
 
 /// Reads a segment file from front to back.
-pub(crate) struct Pieces<F> {
-    file: F,
+pub(crate) struct Pieces<D: Disk> {
+    file: SegmentReader<D>,
     position: u64,
     end: u64,
     piece_bytes: usize,
@@ -25,9 +26,9 @@ pub(crate) enum Piece {
     End,
 }
 
-impl<F: DiskFile> Pieces<F> {
+impl<D: Disk> Pieces<D> {
     /// The first `end` bytes of `file`, about `piece_bytes` at once.
-    pub fn new(file: F, end: u64, piece_bytes: usize) -> Self {
+    pub fn new(file: SegmentReader<D>, end: u64, piece_bytes: usize) -> Self {
         Self { file, position: 0, end, piece_bytes: piece_bytes.max(4096) }
     }
 

@@ -26,6 +26,7 @@ use crate::partition::index::SegmentIndex;
 use crate::partition::log::LogInner;
 use crate::partition::repair::RepairOutcome;
 use crate::partition::segment::{SegmentMeta, file_name, parse_file_name};
+use crate::retained::Place;
 use crate::store::ShardStore;
 use crate::types::Offset;
 
@@ -173,6 +174,9 @@ impl<D: Disk> LogInner<D> {
             ..segment
         };
         let shared = &self.shared;
+        // A start that completes the exchange must not find their spans.
+        self.drain(Place::new(old[0].base_offset, 0)..Place::new(end, 0)).await?;
+        shared.retained.sync_tombstones().await?;
         let _lock = shared.maintenance.lock().await;
         let Some(at) = self.find_closed(old, end, truncations) else { return Ok(false) };
         let (disk, directory, base) = (&shared.disk, self.directory(), new.base_offset);

@@ -1,7 +1,6 @@
 //! Segment files: one batch after another, from the file's start to its end or to the first bytes that are no batch.
 
 use std::{
-    fs::File,
     io::{self, BufReader, Read, Seek, Write},
     path::Path,
 };
@@ -9,6 +8,7 @@ use std::{
 use protocol::records::{
     BATCH_HEADER_BYTES, BatchError, BatchView, Origin, RecordIter, ValidationLimits, decompress, validate,
 };
+use storage::retained::SegmentFile;
 
 use super::{
     LogDumpError, Output, base_offset_of,
@@ -137,7 +137,7 @@ impl Found {
 
 /// Reads a segment batch by batch.
 pub(super) struct SegmentReader {
-    file: BufReader<File>,
+    file: BufReader<SegmentFile>,
     len: u64,
     /// Where the next batch starts, in bytes.
     pub(super) position: u64,
@@ -145,8 +145,8 @@ pub(super) struct SegmentReader {
 
 impl SegmentReader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
-        let len = file.metadata()?.len();
+        let file = SegmentFile::open(path)?;
+        let len = file.size()?;
         Ok(Self { file: BufReader::with_capacity(1 << 20, file), len, position: 0 })
     }
 

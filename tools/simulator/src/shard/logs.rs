@@ -119,6 +119,7 @@ impl Logs {
                 [JournalBypass::Always, JournalBypass::Auto][(disk_seed >> 2) as usize % 2];
             config.large_batch_bytes = [600, 256 << 10][(disk_seed >> 3) as usize % 2];
         }
+        config.retains_eagerly = (disk_seed >> 6).is_multiple_of(2);
         config.round_logs = [1, 2, 512, 512][(disk_seed >> 4) as usize % 4];
         Logs {
             disk: SimDisk::new(disk_seed),

@@ -21,6 +21,9 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     if stats.is_bypassing_journal && stats.direct_bytes > 0 {
         shard.events.push(Event::Count("journal bypasses seen"));
     }
+    if stats.undrained_bytes > 0 {
+        shard.events.push(Event::Count("retained files seen"));
+    }
     // A repair may have hidden false damage since the last time.
     let repaired = (damages == 0).then_some(stats.repaired_segments);
     if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {

@@ -1,0 +1,106 @@
+//! Blocks of retained files that the readers of different partitions share. Decides without I/O.
+//!
+//! A partition's batches are scattered over a file, and reading them one by one exhausts a volume's IOPS long before its bandwidth. If many
+//! partitions are being read near one file, as in a catch-up read of a topic, it is read in whole blocks instead, once for all of them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use futures::future::{LocalBoxFuture, Shared};
+
+use super::format::FileKind;
+use super::table::{FileNumber, FileUse, Span};
+use crate::clock::MonotonicMs;
+use crate::types::TopicIdPartition;
+
+pub(super) const BLOCK_BYTES: u64 = 256 << 10;
+/// Blocks are read if one in this many of a file's partitions has a reader nearby.
+const PARTITIONS_PER_READER_MAX: usize = 4;
+/// Readers and blocks are forgotten after this time without a read.
+const IDLE_MS: i64 = 5_000;
+
+/// A file, and the number of a block in it.
+pub(super) type BlockKey = ((FileNumber, FileKind), u64);
+/// It is polled by the readers that wait for it, and is empty after an error.
+pub(super) type BlockRead = Shared<LocalBoxFuture<'static, Bytes>>;
+
+pub(super) struct BlockCache {
+    capacity_bytes: u64,
+    blocks: BTreeMap<BlockKey, BlockRead>,
+    /// Oldest first. Readers move forward, so that is also the order in which blocks become useless.
+    order: VecDeque<BlockKey>,
+    used_ms: MonotonicMs,
+    /// The file that each partition was last read from, and when.
+    readers: BTreeMap<TopicIdPartition, (FileNumber, MonotonicMs)>,
+}
+
+impl BlockCache {
+    pub fn new(capacity_bytes: usize) -> Self {
+        let (blocks, order, used_ms, readers) = Default::default();
+        BlockCache { capacity_bytes: capacity_bytes as u64, blocks, order, used_ms, readers }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.blocks.len() * BLOCK_BYTES as usize
+    }
+
+    pub fn has_readers(&self) -> bool {
+        !self.readers.is_empty()
+    }
+
+    /// Whether all of a file stays in memory while its spans are copied.
+    pub fn can_hold(&self, file: &FileUse) -> bool {
+        self.capacity_bytes >= BLOCK_BYTES.max(2 * file.initial_bytes)
+    }
+
+    /// The largest read of `span`'s partition whose blocks stay in memory until the other partitions have been read too.
+    pub fn read_bytes_max(&self, span: &Span, file: &FileUse) -> u64 {
+        self.capacity_bytes / 2 * u64::from(span.bytes) / file.initial_bytes
+    }
+
+    /// Notes a read of `bytes` of a partition. Returns whether it should use blocks.
+    pub fn note_read(
+        &mut self,
+        id: TopicIdPartition,
+        span: &Span,
+        file: &FileUse,
+        bytes: u64,
+        now_ms: MonotonicMs,
+    ) -> bool {
+        self.readers.insert(id, (span.file, now_ms));
+        let reach = self.capacity_bytes / file.initial_bytes;
+        let needed = file.spans.div_ceil(PARTITIONS_PER_READER_MAX).max(2);
+        let mut nearby = self.readers.values().filter(|(file, _)| file.abs_diff(span.file) <= reach);
+        self.capacity_bytes >= BLOCK_BYTES
+            && bytes <= 2 * self.read_bytes_max(span, file)
+            && nearby.nth(needed - 1).is_some()
+    }
+
+    pub fn get(&mut self, key: BlockKey, now_ms: MonotonicMs) -> Option<BlockRead> {
+        self.used_ms = now_ms;
+        self.blocks.get(&key).cloned()
+    }
+
+    /// Adds a block that is not in the cache.
+    pub fn insert(&mut self, key: BlockKey, read: BlockRead) {
+        while self.bytes() as u64 + BLOCK_BYTES > self.capacity_bytes
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.blocks.remove(&oldest);
+        }
+        self.blocks.insert(key, read);
+        self.order.push_back(key);
+    }
+
+    pub fn remove_file(&mut self, file: FileNumber) {
+        self.blocks.retain(|((other, _), _), _| *other != file);
+        self.order.retain(|((other, _), _)| *other != file);
+    }
+
+    pub fn expire(&mut self, now_ms: MonotonicMs) {
+        self.readers.retain(|_, (_, read_ms)| now_ms - *read_ms < IDLE_MS);
+        if now_ms - self.used_ms >= IDLE_MS {
+            (self.blocks, self.order) = Default::default();
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! One shard's retained files: loading, adding and deleting them, and the tombstones of their spans.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures::lock::Mutex;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::blocks::BlockCache;
+use super::format::{self, DIRECTORY, FileKind, NewSpan, TOMBSTONE_FILES, Tombstone};
+use super::table::{FileNumber, Place, Span, SpanTable};
+use crate::clock::MonotonicMs;
+use crate::disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode};
+use crate::error::StorageError;
+use crate::journal::FullFile;
+use crate::partition::directory::{or_gone, write_file};
+use crate::record_log::{self, RecordLog};
+use crate::store::disk_gates::DiskGates;
+use crate::types::TopicIdPartition;
+use crate::wake::Notify;
+
+/// Indexes that a start reads concurrently.
+const INDEXES_AT_ONCE: usize = 16;
+/// The first read of an index. It covers about 370 spans.
+const INDEX_HEAD_BYTES: usize = 16 << 10;
+/// Data and index files that stay open.
+const OPEN_FILES_MAX: usize = 16;
+/// The log of tombstones is rewritten when it has this many obsolete records.
+const OBSOLETE_TOMBSTONES_MAX: u64 = 1024;
+
+type OpenFile<D> = ((FileNumber, FileKind), Rc<<D as Disk>::File>);
+
+pub(crate) struct Retained<D: Disk> {
+    pub(super) disk: D,
+    directory: PathBuf,
+    pub gates: Rc<DiskGates>,
+    pub(super) now_ms: Cell<MonotonicMs>,
+    table: RefCell<SpanTable>,
+    /// The highest number that a file or a tombstone has used.
+    last_file: Cell<FileNumber>,
+    /// Those of files that still exist. The last `unsynced` are not durable.
+    tombstones: RefCell<Vec<Tombstone>>,
+    unsynced: Cell<usize>,
+    /// The open log of tombstones and its number of records. `None` before the first write, and after a failed one.
+    log: Mutex<Option<([RecordLog<D>; 2], u64)>>,
+    /// Files whose spans are unknown. They count as unused, so they have to be [kept](Self::keep) before [`tidy`](Self::tidy).
+    damaged: RefCell<Vec<FileNumber>>,
+    /// Least recently used first.
+    open_files: RefCell<Vec<OpenFile<D>>>,
+    pub(super) blocks: RefCell<BlockCache>,
+    /// Wakes the tasks that drain and delete files.
+    pub changed: Notify,
+}
+
+impl<D: Disk> Retained<D> {
+    /// Loads the spans of the shard in `shard_dir`, and changes nothing on disk.
+    pub async fn load(
+        disk: D,
+        shard_dir: &Path,
+        gates: Rc<DiskGates>,
+        cache_bytes: usize,
+        now_ms: MonotonicMs,
+    ) -> Result<Rc<Self>, StorageError> {
+        let retained = Retained {
+            disk,
+            directory: shard_dir.join(DIRECTORY),
+            gates,
+            now_ms: Cell::new(now_ms),
+            table: RefCell::default(),
+            last_file: Cell::default(),
+            tombstones: RefCell::default(),
+            unsynced: Cell::default(),
+            log: Mutex::default(),
+            damaged: RefCell::default(),
+            open_files: RefCell::default(),
+            blocks: RefCell::new(BlockCache::new(cache_bytes)),
+            changed: Notify::default(),
+        };
+        retained.load_table().await?;
+        Ok(Rc::new(retained))
+    }
+
+    async fn load_table(&self) -> Result<(), StorageError> {
+        let names = self.names().await?;
+        let files: Vec<_> = names.iter().filter_map(|name| FileKind::Data.parse(name)).collect();
+        let found = if names.is_empty() { None } else { self.read_tombstones().await? };
+        let (has_tombstones, tombstones) = (found.is_some(), found.unwrap_or_default());
+        let numbers = tombstones.iter().map(|tombstone| *tombstone.files.end()).chain(files.last().copied());
+        self.last_file.set(numbers.max().unwrap_or(0));
+        let mut indexes = stream::iter(files)
+            .map(async |file| self.read_spans(file).await.map(|spans| (file, spans)))
+            .buffered(INDEXES_AT_ONCE);
+        while let Some((file, spans)) = indexes.try_next().await? {
+            let spans = spans.filter(|_| has_tombstones).unwrap_or_else(|| {
+                tracing::error!(
+                    path = %self.path(file, FileKind::Data).display(),
+                    "a retained journal file has lost its {}; segments that need it are damaged",
+                    if has_tombstones { "index" } else { "tombstones" }
+                );
+                self.damaged.borrow_mut().push(file);
+                Vec::new()
+            });
+            self.table.borrow_mut().add(file, spans, self.now_ms.get());
+        }
+        for tombstone in &tombstones {
+            self.table.borrow_mut().end(tombstone, self.now_ms.get());
+        }
+        self.tombstones.replace(tombstones);
+        Ok(())
+    }
+
+    async fn names(&self) -> DiskResult<Vec<String>> {
+        match self.disk.list(&self.directory).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
+        }
+    }
+
+    /// Those of both copies. `None` if neither is readable.
+    async fn read_tombstones(&self) -> Result<Option<Vec<Tombstone>>, StorageError> {
+        let mut found: Option<BTreeSet<Bytes>> = None;
+        for name in TOMBSTONE_FILES {
+            match record_log::read(&self.disk, &self.directory.join(name)).await {
+                Err(StorageError::Corrupt { .. }) => {}
+                Err(StorageError::Disk(error)) if error.is_not_found() || error.is_unreadable() => {}
+                records => found.get_or_insert_default().extend(records?),
+            }
+        }
+        Ok(found.map(|records| records.iter().filter_map(|record| Tombstone::parse(record)).collect()))
+    }
+
+    /// The files whose index or tombstones were lost.
+    pub fn damaged_files(&self) -> Vec<FileNumber> {
+        self.damaged.borrow().clone()
+    }
+
+    async fn read_spans(&self, file: FileNumber) -> DiskResult<Option<Vec<(TopicIdPartition, Span)>>> {
+        let read = async {
+            let index = self.disk.open(&self.path(file, FileKind::Index), OpenMode::READ).await?;
+            let head = index.read_at(0, INDEX_HEAD_BYTES).await?;
+            match format::spans_end(&head).filter(|end| *end > head.len()) {
+                Some(end) => index.read_at(0, end.min(index.len().await? as usize)).await,
+                None => Ok(head),
+            }
+        };
+        match read.await {
+            Err(error) if error.is_not_found() || error.is_unreadable() => Ok(None),
+            index => Ok(format::parse_index(file, &index?)),
+        }
+    }
+
+    /// Removes damaged files, and what a crash has left of files that were being added or deleted. Names that were loaded are durable afterward.
+    pub async fn tidy(&self) -> Result<(), StorageError> {
+        // Before there are new tombstones, and before a restored index could bring back spans that have ended since.
+        for file in self.damaged_files() {
+            self.delete(file).await?;
+        }
+        let names = self.names().await?;
+        if !names.is_empty() {
+            self.disk.sync_dir(&self.directory).await?;
+        }
+        for name in &names {
+            let lacks_data = |file| names.binary_search(&FileKind::Data.name(file)).is_err();
+            if name.ends_with(DELETED_ENDING) {
+                self.disk.give_back(&self.directory.join(name)).await?;
+            } else if name.ends_with(".tmp") || FileKind::Index.parse(name).is_some_and(lacks_data) {
+                self.disk.remove(&self.directory.join(name)).await?;
+            }
+        }
+        if self.table().files().is_empty() {
+            return Ok(());
+        }
+        match self.write_tombstones().await {
+            Err(error) if error.is_out_of_space() => Ok(()),
+            written => written,
+        }
+    }
+
+    pub(super) fn path(&self, file: FileNumber, kind: FileKind) -> PathBuf {
+        self.directory.join(kind.name(file))
+    }
+
+    pub fn table(&self) -> Ref<'_, SpanTable> {
+        self.table.borrow()
+    }
+
+    /// To be called about every second.
+    pub fn tick(&self, now_ms: MonotonicMs) {
+        self.now_ms.set(now_ms);
+        self.blocks.borrow_mut().expire(now_ms);
+        self.changed.notify_all();
+    }
+
+    /// The memory of blocks that readers share.
+    pub fn cached_bytes(&self) -> usize {
+        self.blocks.borrow().bytes()
+    }
+
+    /// Whether consumers or replicas have read spans recently.
+    pub fn has_readers(&self) -> bool {
+        self.blocks.borrow().has_readers()
+    }
+
+    /// Writes the index of a new file and links the journal file. [`commit`](Self::commit) must follow; after an error nothing has changed.
+    pub async fn prepare(
+        &self,
+        journal_file: &FullFile,
+        spans: &[NewSpan],
+    ) -> Result<PreparedFile, StorageError> {
+        // The journal's sequence keeps numbers unique after all files have been drained.
+        self.last_file.update(|last| journal_file.seq.0.max(last + 1));
+        let (file, index) = (self.last_file.get(), format::encode_index(spans));
+        self.disk.create_dir_all(&self.directory).await?;
+        self.write_tombstones().await?;
+        write_file(&self.disk, &self.path(file, FileKind::Index), &index).await?;
+        self.disk.hard_link(&journal_file.path, &self.path(file, FileKind::Data)).await?;
+        Ok(PreparedFile { file, spans: format::parse_index(file, &index).expect("it was just encoded") })
+    }
+
+    /// Makes the file durable, and adds its spans. An error is fatal: the next start may find them.
+    pub async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
+        self.disk.sync_dir(&self.directory).await?;
+        self.table.borrow_mut().add(file, spans, self.now_ms.get());
+        Ok(())
+    }
+
+    /// Ends the spans of a log within `places`, whose bytes are no longer part of it.
+    pub fn discard(&self, id: TopicIdPartition, places: Range<Place>) {
+        let last = self.table().spans(id, places.clone()).next_back();
+        if let Some(last) = last {
+            self.end(Tombstone { files: 0..=last.file, partition: Some(id), places });
+        }
+    }
+
+    /// Ends the spans of a log from `first` to `last`, which have been copied and synced.
+    pub fn drained_spans(&self, id: TopicIdPartition, first: Span, last: Span) {
+        self.end(Tombstone {
+            files: first.file..=last.file,
+            partition: Some(id),
+            places: Place::MIN..Place::MAX,
+        });
+    }
+
+    /// Ends all spans of a file, which have been copied and synced.
+    pub fn drained_file(&self, file: FileNumber) {
+        self.end(Tombstone { files: file..=file, partition: None, places: Place::MIN..Place::MAX });
+    }
+
+    fn end(&self, tombstone: Tombstone) {
+        if self.table.borrow_mut().end(&tombstone, self.now_ms.get()) {
+            self.tombstones.borrow_mut().push(tombstone);
+            self.unsynced.update(|count| count + 1);
+            self.changed.notify_all();
+        }
+    }
+
+    /// Makes it durable that spans have ended. This must precede the creation of a segment file, and any write that changes what a segment
+    /// once held. Deletions do not need it, so they work on a full disk.
+    pub async fn sync_tombstones(&self) -> Result<(), StorageError> {
+        if self.unsynced.get() > 0 { Box::pin(self.write_tombstones()).await } else { Ok(()) }
+    }
+
+    /// The same, but a full disk is no error.
+    pub async fn try_sync_tombstones(&self) -> Result<(), StorageError> {
+        match self.sync_tombstones().await {
+            Err(error) if error.is_out_of_space() => Ok(()),
+            synced => synced,
+        }
+    }
+
+    /// Opens the log if necessary. It has space in reserve, so a truncation works on a full disk.
+    async fn write_tombstones(&self) -> Result<(), StorageError> {
+        let mut slot = self.log.lock().await;
+        let (count, total) = (self.unsynced.get(), self.tombstones.borrow().len());
+        if count == 0 && slot.is_some() {
+            return Ok(());
+        }
+        let encode = |from: usize| {
+            self.tombstones.borrow()[from..total].iter().map(Tombstone::encode).collect::<Vec<_>>()
+        };
+        // Taken out, so that a write that fails or is cancelled is followed by a rewrite.
+        *slot = Some(match slot.take() {
+            Some((mut logs, records)) if records < total as u64 + OBSOLETE_TOMBSTONES_MAX => {
+                for log in &mut logs {
+                    log.append(&encode(total - count)).await?;
+                }
+                (logs, records + count as u64)
+            }
+            _ => {
+                let create = async |name| {
+                    RecordLog::replace(self.disk.clone(), &self.directory.join(name), &encode(0)).await
+                };
+                ([create(TOMBSTONE_FILES[0]).await?, create(TOMBSTONE_FILES[1]).await?], total as u64)
+            }
+        });
+        self.unsynced.update(|unsynced| unsynced - count);
+        Ok(())
+    }
+
+    /// A file whose spans have all ended.
+    pub fn unused_file(&self) -> Option<FileNumber> {
+        self.table().files().iter().find(|(_, file)| file.spans == 0).map(|(file, _)| *file)
+    }
+
+    /// Deletes an [unused](Self::unused_file) file.
+    pub async fn delete(&self, file: FileNumber) -> DiskResult<()> {
+        // The journal may still have the file, and reuses it when it has no other name. So the name goes only after it has become meaningless.
+        let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_ENDING);
+        or_gone(self.disk.rename(&self.path(file, FileKind::Data), &deleted).await)?;
+        self.disk.sync_dir(&self.directory).await?;
+        self.table.borrow_mut().remove_file(file);
+        self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
+        self.blocks.borrow_mut().remove_file(file);
+        self.disk.give_back(&deleted).await?;
+        or_gone(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
+
+        let _log = self.log.lock().await;
+        let (table, mut tombstones) = (self.table(), self.tombstones.borrow_mut());
+        let (synced, mut index) = (tombstones.len() - self.unsynced.get(), 0);
+        tombstones.retain(|tombstone| {
+            index += 1;
+            let is_needed = table.files().range(tombstone.files.clone()).next().is_some();
+            self.unsynced.update(|count| count - usize::from(!is_needed && index > synced));
+            is_needed
+        });
+        Ok(())
+    }
+
+    /// Gives a file and its index second names in `directory`, durably, so that they outlive their spans.
+    pub async fn keep(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
+        self.disk.create_dir_all(directory).await?;
+        for kind in [FileKind::Index, FileKind::Data] {
+            match self.disk.hard_link(&self.path(file, kind), &directory.join(kind.name(file))).await {
+                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+                linked => or_gone(linked)?,
+            }
+        }
+        self.disk.sync_dir(directory).await
+    }
+
+    /// Identifies the shard and its generation among the files that are [kept](Self::keep).
+    pub fn name(&self) -> String {
+        let parts: Vec<_> = self.directory.iter().rev().take(3).map(|part| part.to_string_lossy()).collect();
+        [DIRECTORY]
+            .into_iter()
+            .chain(parts[1..].iter().rev().map(|part| &**part))
+            .collect::<Vec<_>>()
+            .join(".")
+    }
+
+    pub(super) async fn open(&self, file: FileNumber, kind: FileKind) -> DiskResult<Rc<D::File>> {
+        let take = || self.open_files.borrow_mut().extract_if(.., |(key, _)| *key == (file, kind)).next();
+        let opened = match take() {
+            Some((_, opened)) => opened,
+            None => {
+                let opened = Rc::new(self.disk.open(&self.path(file, kind), OpenMode::READ).await?);
+                take().map_or(opened, |(_, concurrent)| concurrent)
+            }
+        };
+        // An open file would keep its space.
+        if self.table().files().contains_key(&file) {
+            let mut open_files = self.open_files.borrow_mut();
+            if open_files.len() == OPEN_FILES_MAX {
+                open_files.remove(0);
+            }
+            open_files.push(((file, kind), Rc::clone(&opened)));
+        }
+        Ok(opened)
+    }
+
+    /// Reads exactly `range` of a file. `None` if it is missing, too short or unreadable.
+    pub(super) async fn read_exact(
+        &self,
+        (file, kind): (FileNumber, FileKind),
+        range: Range<u64>,
+    ) -> DiskResult<Option<Bytes>> {
+        let len = (range.end - range.start) as usize;
+        match async { self.open(file, kind).await?.read_at(range.start, len).await }.await {
+            Err(error) if error.is_not_found() || error.is_unreadable() => Ok(None),
+            read => Ok(Some(read?).filter(|bytes| bytes.len() == len)),
+        }
+    }
+}
+
+/// A file that is about to be retained.
+#[must_use]
+pub(crate) struct PreparedFile {
+    file: FileNumber,
+    spans: Vec<(TopicIdPartition, Span)>,
+}

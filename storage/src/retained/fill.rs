@@ -1,0 +1,36 @@
+//! Writes bytes at any position of a segment file.
+
+use crate::disk::{BLOCK, Disk, DiskFile, DiskResult, block_align};
+
+/// Writes `bytes` at `position`, and leaves the rest of the first and the last block as it is. The file grows no further than their end.
+/// Nothing else may write to the file meanwhile.
+pub(crate) async fn fill<D: Disk>(disk: &D, file: &D::File, position: u64, bytes: &[u8]) -> DiskResult<()> {
+    let lead = (position % BLOCK as u64) as usize;
+    let (start, end) = (position - lead as u64, lead + bytes.len());
+    let (last_block, mut len) = (end - end % BLOCK, block_align(end));
+    let (mut buffer, file_bytes) = (disk.alloc(len), file.len().await?);
+    buffer[..lead].fill(0);
+    buffer[end..len].fill(0);
+    if lead > 0 {
+        let head = file.read_at(start, lead).await?;
+        buffer[..head.len()].copy_from_slice(&head);
+    }
+    buffer[lead..end].copy_from_slice(bytes);
+    if last_block < end {
+        let tail = file.read_at(start + last_block as u64, BLOCK).await?;
+        let (old, after) = tail.split_at((end - last_block).min(tail.len()));
+        buffer[end..end + after.len()].copy_from_slice(after);
+        // A crash between the write and the truncation would leave a closed segment with the wrong length.
+        if *old == buffer[last_block..end] {
+            len = last_block;
+        }
+    }
+    if len > 0 {
+        file.write_at(start, &buffer.freeze(), len).await?;
+    }
+    let file_end = file_bytes.max(start + end as u64);
+    if start + len as u64 > file_end {
+        file.truncate(file_end).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,320 @@
+//! The files in a shard's `retained/` directory, since format version 3. All integers are little-endian, and all checksums CRC-32C.
+//!
+//! `<number>.data` is a [journal](crate::journal) file. `<number>.index` is created before it and deleted after it:
+//!
+//! ```text
+//! header
+//!   0   8  magic "RETAINED"
+//!   8   4  version (1)
+//!  12   4  number of spans
+//!  16   4  checksum of the spans
+//!  20   4  checksum of bytes 0..20
+//! spans
+//!   0  16  topic id
+//!  16   4  partition
+//!  20   8  base offset of the segment
+//!  28   4  position in the segment
+//!  32   4  length
+//!  36   4  number of extents
+//!  40   4  checksum of the extents
+//! the extents of each span, in the segment's order
+//!   0   4  position in the data file
+//!   4   4  length
+//! ```
+//!
+//! `tombstones` and `tombstones.copy` are [record logs](crate::record_log) that exist before any data file. Each record ends the spans that match it:
+//!
+//! ```text
+//!   0   8  first file
+//!   8   8  last file
+//!  16  16  topic id, or zero for all partitions
+//!  32   4  partition
+//!  36  12  from this segment (8) and position (4)
+//!  48  12  to this one, exclusively
+//! ```
+
+use std::ops::{Range, RangeInclusive};
+
+use uuid::Uuid;
+use zerocopy::little_endian::{I32, I64, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::table::{FileNumber, Place, Span};
+use crate::types::{Offset, PartitionId, TopicIdPartition};
+
+pub(super) const DIRECTORY: &str = "retained";
+/// Two copies, because the loss of a tombstone would bring back a span over other records.
+pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
+const MAGIC: [u8; 8] = *b"RETAINED";
+const VERSION: u32 = 1;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FileKind {
+    Data,
+    Index,
+}
+
+impl FileKind {
+    pub fn name(self, file: FileNumber) -> String {
+        format!("{file:020}.{}", if self == FileKind::Data { "data" } else { "index" })
+    }
+
+    /// The number in a name of this kind.
+    pub fn parse(self, name: &str) -> Option<FileNumber> {
+        name.split_once('.')?.0.parse().ok().filter(|file| self.name(*file) == name)
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawHeader {
+    magic: [u8; 8],
+    version: U32,
+    span_count: U32,
+    spans_checksum: U32,
+    checksum: U32,
+}
+
+impl RawHeader {
+    fn computed_checksum(&self) -> u32 {
+        crc32c::crc32c(&self.as_bytes()[..size_of::<Self>() - 4])
+    }
+
+    fn parse(index: &[u8]) -> Option<(&Self, &[u8])> {
+        Self::ref_from_prefix(index).ok().filter(|(header, _)| {
+            header.magic == MAGIC
+                && header.version == VERSION
+                && header.checksum == header.computed_checksum()
+        })
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawPartition {
+    topic_id: [u8; 16],
+    partition: I32,
+}
+
+impl RawPartition {
+    fn new(id: TopicIdPartition) -> Self {
+        RawPartition { topic_id: id.topic_id.into_bytes(), partition: id.partition.0.into() }
+    }
+
+    fn get(&self) -> TopicIdPartition {
+        TopicIdPartition::new(Uuid::from_bytes(self.topic_id), PartitionId(self.partition.get()))
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawPlace {
+    segment: I64,
+    position: U32,
+}
+
+impl RawPlace {
+    fn new(place: Place) -> Self {
+        RawPlace { segment: place.segment.0.into(), position: place.position.into() }
+    }
+
+    fn get(&self) -> Place {
+        Place { segment: Offset(self.segment.get()), position: self.position.get() }
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawSpan {
+    partition: RawPartition,
+    start: RawPlace,
+    bytes: U32,
+    extent_count: U32,
+    extents_checksum: U32,
+}
+
+/// Where one batch is in a data file.
+#[derive(Debug, Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(crate) struct Extent {
+    position: U32,
+    bytes: U32,
+}
+
+impl Extent {
+    pub fn new(position: u32, bytes: u32) -> Self {
+        Extent { position: position.into(), bytes: bytes.into() }
+    }
+
+    pub fn range(self) -> Range<u64> {
+        self.position.get().into()..u64::from(self.position.get()) + u64::from(self.bytes.get())
+    }
+}
+
+/// Where the extents of a span are in the index.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct ExtentList {
+    position: u32,
+    count: u32,
+    checksum: u32,
+}
+
+impl ExtentList {
+    pub fn range(self) -> Range<u64> {
+        let start = u64::from(self.position);
+        start..start + u64::from(self.count) * size_of::<Extent>() as u64
+    }
+
+    /// `None` if `bytes`, read from [`range`](Self::range), are damaged.
+    pub fn parse(self, bytes: &[u8]) -> Option<&[Extent]> {
+        <[Extent]>::ref_from_bytes(bytes).ok().filter(|_| crc32c::crc32c(bytes) == self.checksum)
+    }
+}
+
+/// A span of a file that is about to be retained.
+#[derive(Debug)]
+pub(crate) struct NewSpan {
+    pub partition: TopicIdPartition,
+    pub start: Place,
+    pub extents: Vec<Extent>,
+}
+
+pub(super) fn encode_index(spans: &[NewSpan]) -> Vec<u8> {
+    let encode = |span: &NewSpan| RawSpan {
+        partition: RawPartition::new(span.partition),
+        start: RawPlace::new(span.start),
+        bytes: span.extents.iter().map(|extent| extent.bytes.get()).sum::<u32>().into(),
+        extent_count: (span.extents.len() as u32).into(),
+        extents_checksum: crc32c::crc32c(span.extents.as_bytes()).into(),
+    };
+    let raw: Vec<_> = spans.iter().map(encode).collect();
+    let mut header = RawHeader {
+        magic: MAGIC,
+        version: VERSION.into(),
+        span_count: (raw.len() as u32).into(),
+        spans_checksum: crc32c::crc32c(raw.as_bytes()).into(),
+        checksum: U32::ZERO,
+    };
+    header.checksum = header.computed_checksum().into();
+    let mut index = [header.as_bytes(), raw.as_bytes()].concat();
+    spans.iter().for_each(|span| index.extend_from_slice(span.extents.as_bytes()));
+    index
+}
+
+/// How much of an index [`parse_index`] needs. `None` if its header is damaged.
+pub(super) fn spans_end(index: &[u8]) -> Option<usize> {
+    let (header, _) = RawHeader::parse(index)?;
+    Some(size_of::<RawHeader>() + header.span_count.get() as usize * size_of::<RawSpan>())
+}
+
+/// `None` if the index is damaged.
+pub(super) fn parse_index(file: FileNumber, index: &[u8]) -> Option<Vec<(TopicIdPartition, Span)>> {
+    let (header, rest) = RawHeader::parse(index)?;
+    let (raw, _) = <[RawSpan]>::ref_from_prefix_with_elems(rest, header.span_count.get() as usize).ok()?;
+    if header.spans_checksum != crc32c::crc32c(raw.as_bytes()) {
+        return None;
+    }
+    let mut position = spans_end(index)? as u64;
+    let parse = |raw: &RawSpan| {
+        let (count, checksum) = (raw.extent_count.get(), raw.extents_checksum.get());
+        let extents = ExtentList { position: position.try_into().ok()?, count, checksum };
+        position = extents.range().end;
+        let (start, bytes) = (raw.start.get(), raw.bytes.get());
+        start.position.checked_add(bytes).filter(|_| bytes > 0)?;
+        Some((raw.partition.get(), Span { start, bytes, file, extents }))
+    };
+    raw.iter().map(parse).collect()
+}
+
+/// Ends spans, or the part of one from `places.start` on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Tombstone {
+    pub files: RangeInclusive<FileNumber>,
+    /// `None` for all.
+    pub partition: Option<TopicIdPartition>,
+    pub places: Range<Place>,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct RawTombstone {
+    files: [U64; 2],
+    partition: RawPartition,
+    places: [RawPlace; 2],
+}
+
+impl Tombstone {
+    pub fn encode(&self) -> Vec<u8> {
+        let all = TopicIdPartition::new(Uuid::nil(), PartitionId(0));
+        let raw = RawTombstone {
+            files: [*self.files.start(), *self.files.end()].map(U64::new),
+            partition: RawPartition::new(self.partition.unwrap_or(all)),
+            places: [self.places.start, self.places.end].map(RawPlace::new),
+        };
+        raw.as_bytes().to_vec()
+    }
+
+    pub fn parse(record: &[u8]) -> Option<Tombstone> {
+        let RawTombstone { files, partition, places } = RawTombstone::ref_from_bytes(record).ok()?;
+        Some(Tombstone {
+            files: files[0].get()..=files[1].get(),
+            partition: Some(partition.get()).filter(|id| !id.topic_id.is_nil()),
+            places: places[0].get()..places[1].get(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    fn new_span() -> impl Strategy<Value = NewSpan> {
+        let extents = prop::collection::vec((any::<u32>(), 1..1u32 << 20), 1..5);
+        (1..u128::MAX, 0..i32::MAX, 0..i64::MAX, 0..1u32 << 31, extents).prop_map(
+            |(topic_id, partition, segment, position, extents)| NewSpan {
+                partition: TopicIdPartition::new(Uuid::from_u128(topic_id), PartitionId(partition)),
+                start: Place { segment: Offset(segment), position },
+                extents: extents.into_iter().map(|(position, bytes)| Extent::new(position, bytes)).collect(),
+            },
+        )
+    }
+
+    /// All extents of an index, if none is damaged.
+    fn read(index: &[u8]) -> Option<Vec<(TopicIdPartition, Place, Vec<Range<u64>>)>> {
+        let read_span = |(partition, span): (_, Span)| {
+            let range = span.extents.range();
+            let extents = span.extents.parse(index.get(range.start as usize..range.end as usize)?)?;
+            Some((partition, span.start, extents.iter().map(|extent| extent.range()).collect()))
+        };
+        parse_index(1, index)?.into_iter().map(read_span).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(62), ..ProptestConfig::default() })]
+
+        #[test]
+        fn an_index_round_trips_and_any_damage_is_detected(
+            spans in prop::collection::vec(new_span(), 0..5),
+            at: prop::sample::Index,
+            flipped in 1..=u8::MAX,
+        ) {
+            let mut index = encode_index(&spans);
+            let ranges = |span: &NewSpan| span.extents.iter().map(|extent| extent.range()).collect();
+            prop_assert_eq!(read(&index), Some(spans.iter().map(|it| (it.partition, it.start, ranges(it))).collect()));
+            let at = at.index(index.len());
+            prop_assert_eq!(read(&index[..at]), None);
+            index[at] ^= flipped;
+            prop_assert_eq!(read(&index), None);
+        }
+
+        #[test]
+        fn a_tombstone_round_trips(span in new_span(), files: (u64, u64), is_for_all: bool) {
+            let partition = Some(span.partition).filter(|_| !is_for_all);
+            let tombstone = Tombstone { files: files.0..=files.1, partition, places: span.start..Place::MAX };
+            prop_assert_eq!(Tombstone::parse(&tombstone.encode()), Some(tombstone));
+        }
+    }
+}

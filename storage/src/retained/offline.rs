@@ -1,0 +1,161 @@
+//! Reads a segment through its spans with blocking I/O, for tools that run beside the broker or without it.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use super::format::{self, DIRECTORY, FileKind, TOMBSTONE_FILES, Tombstone};
+use super::reader::parts_of;
+use super::table::{Place, Span, SpanTable};
+use crate::clock::MonotonicMs;
+use crate::partition::directory::{METADATA_FILE, parse_metadata};
+use crate::partition::segment::parse_file_name;
+use crate::record_log::decode_file;
+use crate::types::{Offset, PartitionId, TopicIdPartition};
+
+/// A segment file, including its batches in retained journal files.
+#[derive(Debug)]
+pub struct SegmentFile {
+    file: File,
+    /// In order, each with its shard's `retained/` directory.
+    spans: Vec<(Span, PathBuf)>,
+    position: u64,
+    /// The last span that was read, by its index, and its bytes.
+    loaded: Option<(usize, Vec<u8>)>,
+}
+
+impl SegmentFile {
+    /// Opens a segment. One that is not in a data directory's `topics/` has no spans.
+    ///
+    /// # Errors
+    /// The segment, or an index of a retained file, cannot be read.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        // First, because a span that a running broker drains meanwhile ends only after it has been copied.
+        let mut spans = Vec::new();
+        if let Some((data_dir, id, segment)) = identify(&path.canonicalize()?) {
+            for shard in children(&data_dir.join("shards")).iter().flat_map(|generation| children(generation))
+            {
+                let directory = shard.join(DIRECTORY);
+                let table = load(&directory, id)?;
+                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, directory.clone())));
+            }
+        }
+        spans.sort_by_key(|(span, _)| span.start);
+        Ok(SegmentFile { file: File::open(path)?, spans, position: 0, loaded: None })
+    }
+
+    /// The segment's length in bytes.
+    ///
+    /// # Errors
+    /// The file cannot be examined.
+    pub fn size(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len().max(self.spans.last().map_or(0, |(span, _)| span.range().end)))
+    }
+
+    fn read_span(&self, index: usize) -> Vec<u8> {
+        let (span, directory) = &self.spans[index];
+        let mut bytes = vec![0; span.bytes as usize];
+        let from_retained = |bytes: &mut [u8]| {
+            let listed = read_range(
+                &File::open(directory.join(FileKind::Index.name(span.file)))?,
+                span.extents.range(),
+            )?;
+            let extents = span.extents.parse(&listed).ok_or(io::ErrorKind::InvalidData)?;
+            let data = File::open(directory.join(FileKind::Data.name(span.file)))?;
+            for (range, at) in parts_of(extents, 0..span.bytes.into()) {
+                data.read_exact_at(&mut bytes[at..][..(range.end - range.start) as usize], range.start)?;
+            }
+            io::Result::Ok(())
+        };
+        // A running broker may have drained it. Otherwise the segment has a hole, which the caller reports as corruption.
+        if from_retained(&mut bytes).is_err() {
+            bytes.fill(0);
+            let _ = self.file.read_exact_at(&mut bytes, span.range().start);
+        }
+        bytes
+    }
+}
+
+impl Read for SegmentFile {
+    fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
+        let index = self.spans.partition_point(|(span, _)| span.range().end <= self.position);
+        let count = match self.spans.get(index).map(|(span, _)| span.range().start) {
+            Some(start) if start <= self.position => {
+                if self.loaded.as_ref().is_none_or(|(loaded, _)| *loaded != index) {
+                    self.loaded = Some((index, self.read_span(index)));
+                }
+                let (_, bytes) = self.loaded.as_ref().expect("it was just loaded");
+                (&bytes[(self.position - start) as usize..]).read(target)?
+            }
+            Some(start) => {
+                let len = target.len().min((start - self.position) as usize);
+                target[..len].fill(0);
+                Some(self.file.read_at(&mut target[..len], self.position)?)
+                    .filter(|read| *read > 0)
+                    .unwrap_or(len)
+            }
+            None => self.file.read_at(target, self.position)?,
+        };
+        self.position += count as u64;
+        Ok(count)
+    }
+}
+
+impl Seek for SegmentFile {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::End(distance) => self.size()?.checked_add_signed(distance),
+            SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
+    }
+}
+
+/// The data directory, the partition and the base offset of `DATA/topics/TOPIC-PARTITION/OFFSET.log`.
+fn identify(path: &Path) -> Option<(PathBuf, TopicIdPartition, Offset)> {
+    let (segment, _) = parse_file_name(path.file_name()?.to_str()?).filter(|(_, suffix)| *suffix == "log")?;
+    let (directory, topics) = (path.parent()?, path.parent()?.parent().filter(|it| it.ends_with("topics"))?);
+    let partition = directory.file_name()?.to_str()?.rsplit_once('-')?.1.parse().ok()?;
+    let topic_id = parse_metadata(&fs::read(directory.join(METADATA_FILE)).ok()?)?;
+    Some((topics.parent()?.to_owned(), TopicIdPartition::new(topic_id, PartitionId(partition)), segment))
+}
+
+/// Sorted; none if the directory cannot be listed.
+fn children(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; (range.end.min(file.metadata()?.len()).saturating_sub(range.start)) as usize];
+    file.read_exact_at(&mut bytes, range.start).map(|()| bytes)
+}
+
+/// The spans of one partition.
+fn load(directory: &Path, id: TopicIdPartition) -> io::Result<SpanTable> {
+    let (mut table, now_ms) = (SpanTable::default(), MonotonicMs::default());
+    for file in
+        children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
+    {
+        let index = match File::open(directory.join(FileKind::Index.name(file))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
+        let end = format::spans_end(&read_range(&index, 0..64)?).unwrap_or(0);
+        let mut spans = format::parse_index(file, &read_range(&index, 0..end as u64)?).unwrap_or_default();
+        spans.retain(|(other, _)| *other == id);
+        table.add(file, spans, now_ms);
+    }
+    let read = |path: PathBuf| decode_file(&path, &fs::read(&path).ok()?.into()).ok();
+    let records = TOMBSTONE_FILES.into_iter().filter_map(|name| read(directory.join(name))).flatten();
+    for tombstone in records.filter_map(|record| Tombstone::parse(&record)) {
+        table.end(&tombstone, now_ms);
+    }
+    Ok(table)
+}

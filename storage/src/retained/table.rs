@@ -1,0 +1,261 @@
+//! The spans of each log, and how much of each retained file is still needed. Pure.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use super::format::{ExtentList, Tombstone};
+use crate::clock::MonotonicMs;
+use crate::partition::segment::SegmentMeta;
+use crate::types::{Offset, TopicIdPartition};
+
+/// A file with deleted records is drained this much later, even under load.
+const ERASE_DELAY_MS: i64 = 15 * 60_000;
+/// The same once most of it is dead. Retention often deletes the rest meanwhile.
+const RECLAIM_DELAY_MS: i64 = 60_000;
+/// The same for any file, because it also holds batches that were copied, such as those of compacted topics.
+const AGE_MAX_MS: i64 = 24 * 3_600_000;
+
+/// Counts a shard's retained files.
+pub(crate) type FileNumber = u64;
+
+/// A byte of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    /// The segment's base offset.
+    pub segment: Offset,
+    pub position: u32,
+}
+
+impl Place {
+    pub const MIN: Place = Place { segment: Offset(i64::MIN), position: 0 };
+    pub const MAX: Place = Place { segment: Offset(i64::MAX), position: u32::MAX };
+
+    /// No span reaches `u32::MAX`, so larger positions are all alike.
+    pub fn new(segment: Offset, position: u64) -> Place {
+        Place { segment, position: position.try_into().unwrap_or(u32::MAX) }
+    }
+
+    /// Where a log with these segments ends.
+    pub fn end_of(segments: &[SegmentMeta]) -> Place {
+        segments.last().map_or(Place::MIN, |active| Place::new(active.base_offset, active.size))
+    }
+
+    /// All places of a segment.
+    pub fn segment(segment: Offset) -> Range<Place> {
+        Place::new(segment, 0)..Place::new(segment, u64::MAX)
+    }
+}
+
+/// The batches of one log in one retained file. They are consecutive in one segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub start: Place,
+    /// Less than its extents after a truncation.
+    pub bytes: u32,
+    pub file: FileNumber,
+    pub(super) extents: ExtentList,
+}
+
+impl Span {
+    pub fn end(&self) -> Place {
+        Place { position: self.start.position + self.bytes, ..self.start }
+    }
+
+    /// Its positions in the segment.
+    pub fn range(&self) -> Range<u64> {
+        self.start.position.into()..self.end().position.into()
+    }
+}
+
+/// A retained file.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FileUse {
+    /// Of its spans when it was retained.
+    pub initial_bytes: u64,
+    pub live_bytes: u64,
+    pub spans: usize,
+    drain_by_ms: MonotonicMs,
+}
+
+impl FileUse {
+    /// Whether it has to be drained even if the disk is busy.
+    pub fn is_overdue(&self, now_ms: MonotonicMs) -> bool {
+        now_ms >= self.drain_by_ms
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SpanTable {
+    /// In order of place, which is also the order of files. None is empty.
+    logs: BTreeMap<TopicIdPartition, VecDeque<Span>>,
+    files: BTreeMap<FileNumber, FileUse>,
+}
+
+impl SpanTable {
+    /// Adds a file with a higher number than all others. Its spans supersede those from their places on.
+    pub(super) fn add(
+        &mut self,
+        file: FileNumber,
+        spans: Vec<(TopicIdPartition, Span)>,
+        now_ms: MonotonicMs,
+    ) {
+        assert!(self.files.last_key_value().is_none_or(|(last, _)| *last < file), "file {file} is not new");
+        let bytes = spans.iter().map(|(_, span)| u64::from(span.bytes)).sum();
+        let drain_by_ms = now_ms + AGE_MAX_MS;
+        self.files.insert(
+            file,
+            FileUse { initial_bytes: bytes, live_bytes: bytes, spans: spans.len(), drain_by_ms },
+        );
+        for (id, span) in spans {
+            self.end(
+                &Tombstone { files: 0..=file, partition: Some(id), places: span.start..Place::MAX },
+                now_ms,
+            );
+            self.logs.entry(id).or_default().push_back(span);
+        }
+    }
+
+    /// Returns whether any span was affected.
+    pub(super) fn end(&mut self, tombstone: &Tombstone, now_ms: MonotonicMs) -> bool {
+        let mut has_changed = false;
+        for id in tombstone.partition.map_or_else(|| self.partitions(), |id| vec![id]) {
+            let Some(spans) = self.logs.get_mut(&id) else { continue };
+            let Tombstone { files, places, .. } = tombstone;
+            let mut first =
+                spans.partition_point(|span| span.end() <= places.start || span.file < *files.start());
+            let end = spans.partition_point(|span| span.start < places.end && span.file <= *files.end());
+            for span in spans.range_mut(first..end.max(first)) {
+                let kept =
+                    if span.start < places.start { places.start.position - span.start.position } else { 0 };
+                let file = self.files.get_mut(&span.file).expect("a file outlives its spans");
+                file.live_bytes -= u64::from(std::mem::replace(&mut span.bytes, kept) - kept);
+                file.spans -= usize::from(kept == 0);
+                let delay_ms =
+                    if file.live_bytes < file.initial_bytes / 2 { RECLAIM_DELAY_MS } else { ERASE_DELAY_MS };
+                file.drain_by_ms = file.drain_by_ms.min(now_ms + delay_ms);
+                (first, has_changed) = (first + usize::from(kept > 0), true);
+            }
+            spans.drain(first..end.max(first));
+            if spans.is_empty() {
+                self.logs.remove(&id);
+            } else if spans.len() < spans.capacity() / 4 {
+                spans.shrink_to_fit();
+            }
+        }
+        has_changed
+    }
+
+    pub(super) fn remove_file(&mut self, file: FileNumber) {
+        assert!(self.files.remove(&file).is_some_and(|it| it.spans == 0), "file {file} is needed");
+    }
+
+    /// The spans of a log that overlap `places`, in order.
+    pub fn spans(&self, id: TopicIdPartition, places: Range<Place>) -> impl DoubleEndedIterator<Item = Span> {
+        self.logs.get(&id).into_iter().flat_map(move |spans| {
+            let first = spans.partition_point(|span| span.end() <= places.start);
+            spans.range(first..spans.partition_point(|span| span.start < places.end).max(first)).copied()
+        })
+    }
+
+    /// Whether a log has spans that overlap `places`.
+    pub fn has_spans(&self, id: TopicIdPartition, places: Range<Place>) -> bool {
+        self.spans(id, places).next().is_some()
+    }
+
+    /// Where the last span of a segment ends, or 0.
+    pub fn segment_end(&self, id: TopicIdPartition, segment: Offset) -> u64 {
+        self.spans(id, Place::segment(segment)).next_back().map_or(0, |span| span.range().end)
+    }
+
+    pub fn spans_in(&self, file: FileNumber) -> Vec<(TopicIdPartition, Span)> {
+        let find =
+            |spans: &VecDeque<Span>| Some(spans[spans.binary_search_by_key(&file, |span| span.file).ok()?]);
+        self.logs.iter().filter_map(|(id, spans)| Some((*id, find(spans)?))).collect()
+    }
+
+    /// Those that have spans.
+    pub fn partitions(&self) -> Vec<TopicIdPartition> {
+        self.logs.keys().copied().collect()
+    }
+
+    pub fn files(&self) -> &BTreeMap<FileNumber, FileUse> {
+        &self.files
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::types::PartitionId;
+
+    const NOW: MonotonicMs = MonotonicMs(0);
+
+    fn id(partition: i32) -> TopicIdPartition {
+        TopicIdPartition::new(Uuid::from_u128(1), PartitionId(partition))
+    }
+
+    fn span(file: FileNumber, start: Place, bytes: u32) -> Span {
+        Span { start, bytes, file, extents: ExtentList::default() }
+    }
+
+    #[test]
+    fn a_file_is_overdue_when_it_is_mostly_dead_or_has_held_deleted_records_for_long() {
+        let mut table = SpanTable::default();
+        table.add(
+            1,
+            (0..3).map(|partition| (id(partition), span(1, Place::new(Offset(0), 0), 10))).collect(),
+            NOW,
+        );
+        let is_overdue = |table: &SpanTable| {
+            [RECLAIM_DELAY_MS, ERASE_DELAY_MS, AGE_MAX_MS].map(|ms| table.files[&1].is_overdue(NOW + ms))
+        };
+        assert_eq!(is_overdue(&table), [false, false, true]);
+        for (partition, expected) in [(0, [false, true, true]), (1, [true; 3])] {
+            table.end(
+                &Tombstone { files: 0..=1, partition: Some(id(partition)), places: Place::MIN..Place::MAX },
+                NOW,
+            );
+            assert_eq!(is_overdue(&table), expected);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(62), ..ProptestConfig::default() })]
+
+        #[test]
+        fn each_byte_is_in_the_file_that_a_model_has_it_in(
+            steps in prop::collection::vec((0..5, 0..2, 0..3i64, 0..20u64, 1..8u32), 1..40),
+        ) {
+            let (mut table, mut model) = (SpanTable::default(), BTreeMap::new());
+            for (file, (kind, partition, segment, position, bytes)) in (1..).zip(steps) {
+                let (id, start) = (id(partition), Place::new(Offset(segment), position));
+                let tombstone = match kind {
+                    0 => Tombstone { files: position..=position, partition: None, places: Place::MIN..Place::MAX },
+                    1 => Tombstone { files: 0..=file, partition: Some(id), places: Place::segment(start.segment) },
+                    _ => Tombstone { files: 0..=file, partition: Some(id), places: start..Place::MAX },
+                };
+                let before = model.len();
+                model.retain(|(id, place), file| {
+                    let Tombstone { files, partition, places } = &tombstone;
+                    !(files.contains(file) && partition.is_none_or(|it| it == *id) && places.contains(place))
+                });
+                if kind < 3 {
+                    prop_assert_eq!(table.end(&tombstone, NOW), model.len() < before);
+                } else {
+                    let span = span(file, start, bytes);
+                    model.extend(span.range().map(|at| ((id, Place::new(start.segment, at)), file)));
+                    table.add(file, vec![(id, span)], NOW);
+                }
+                let spans = table.files.keys().flat_map(|file| table.spans_in(*file));
+                let bytes = spans.flat_map(|(id, it)| it.range().map(move |at| ((id, Place::new(it.start.segment, at)), it.file)));
+                prop_assert_eq!(&bytes.collect::<BTreeMap<_, _>>(), &model);
+                prop_assert_eq!(table.files.values().map(|file| file.live_bytes).sum::<u64>(), model.len() as u64);
+                prop_assert_eq!(table.has_spans(id, start..Place::MAX), model.range((id, start)..(id, Place::MAX)).count() > 0);
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! How much of the cache readers are likely to need. Pure.
+//!
+//! Memory that is used for the first time costs a page fault, and memory that is reused soon is faster. So the cache stays small, and
+//! grows towards its limit only while readers lag by more than half of it.
+
+use crate::clock::MonotonicMs;
+
+/// It covers the flusher's lag, and consumers that pause for a few seconds.
+const BYTES_MIN: usize = 256 << 20;
+/// A reader's lag counts for one to two of these.
+const PERIOD_MS: i64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct CacheDemand {
+    /// The largest lag in this period and in the last one.
+    lag_bytes: [usize; 2],
+    period_end_ms: MonotonicMs,
+}
+
+impl CacheDemand {
+    /// A reader has asked for a batch after which the shard has appended `lag_bytes`.
+    pub fn note_read(&mut self, lag_bytes: usize) {
+        self.lag_bytes[0] = self.lag_bytes[0].max(lag_bytes);
+    }
+
+    /// To be called about every second.
+    pub fn tick(&mut self, now_ms: MonotonicMs) {
+        if now_ms >= self.period_end_ms {
+            (self.lag_bytes, self.period_end_ms) = ([0, self.lag_bytes[0]], now_ms + PERIOD_MS);
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        BYTES_MIN.max(2 * self.lag_bytes[0].max(self.lag_bytes[1]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_demand_follows_the_slowest_recent_reader() {
+        let mut demand = CacheDemand::default();
+        demand.note_read(1 << 20);
+        assert_eq!(demand.bytes(), BYTES_MIN);
+        [1 << 30, 0].into_iter().for_each(|lag_bytes| demand.note_read(lag_bytes));
+        for (now_ms, expected) in [(0, 2 << 30), (PERIOD_MS - 1, 2 << 30), (PERIOD_MS, BYTES_MIN)] {
+            demand.tick(MonotonicMs(now_ms));
+            assert_eq!(demand.bytes(), expected);
+        }
+    }
+}

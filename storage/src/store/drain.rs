@@ -1,0 +1,279 @@
+//! Copies the spans of [retained](crate::retained) files to their segments, and deletes the files.
+//!
+//! The oldest file is drained whenever the disk has nothing else to do. One that is overdue, because it holds deleted records or is old, is drained
+//! under load too. A log's own spans are drained before its files are replaced or leave the store.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use futures::future::try_join;
+
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::{DiskError, StorageError};
+use crate::partition::directory::read_metadata;
+use crate::partition::log::LogInner;
+use crate::partition::segment::file_name;
+use crate::retained::{Access, FileNumber, Place, Retained, Span, fill};
+use crate::store::shared::{Shared, add};
+use crate::store::{ShardStore, strays};
+use crate::types::TopicIdPartition;
+
+/// The size of one write. Pieces begin at multiples of it, so only the ends of a span are partial blocks.
+const PIECE_BYTES: u64 = 256 << 10;
+
+/// Drains and deletes files until the store is closed.
+pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
+    let retained = &shared.retained;
+    let drain = repeat(
+        &shared,
+        || shared.file_to_drain(),
+        async |file| shared.drain_file(file, || shared.may_drain(file)).await,
+    );
+    let delete = repeat(&shared, || retained.unused_file(), async |file| Ok(retained.delete(file).await?));
+    try_join(drain, delete).await.map(drop).inspect_err(|error| shared.fail(error))
+}
+
+/// Works on each file that `next` returns. On a full disk it waits for the next tick.
+async fn repeat<D: Disk>(
+    shared: &Shared<D>,
+    next: impl Fn() -> Option<FileNumber>,
+    work: impl AsyncFn(FileNumber) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let mut failed_ms = None;
+    loop {
+        let is_due = || failed_ms != Some(shared.now_ms.get()) && next().is_some();
+        shared.retained.changed.wait_until(|| shared.is_over() || is_due()).await;
+        let Some(file) = next().filter(|_| !shared.is_over()) else { return shared.check_healthy() };
+        match work(file).await {
+            Ok(()) | Err(StorageError::Closing) => {}
+            Err(error) if error.is_out_of_space() => failed_ms = Some(shared.now_ms.get()),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+impl<D: Disk> ShardStore<D> {
+    /// Copies everything in retained files to segments. For tests and tools; the store does it by itself when the disk has spare bandwidth.
+    ///
+    /// # Errors
+    /// The disk fails or is full.
+    pub async fn drain(&self) -> Result<(), StorageError> {
+        let files: Vec<_> = self.shared.retained.table().files().keys().copied().collect();
+        for file in files.into_iter().filter(|file| self.shared.has_all_logs(*file)) {
+            self.shared.drain_file(file, || true).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Where a span is copied to.
+pub(super) enum Target<'a, D: Disk> {
+    /// A log of the store, which may be written to meanwhile.
+    Log(&'a LogInner<D>),
+    /// A partition's directory that nobody uses.
+    Directory(&'a Path),
+}
+
+impl<D: Disk> Clone for Target<'_, D> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<D: Disk> Copy for Target<'_, D> {}
+
+impl<D: Disk> Shared<D> {
+    fn file_to_drain(&self) -> Option<FileNumber> {
+        let (table, now_ms, has_spare_bandwidth) =
+            (self.retained.table(), self.now_ms.get(), self.has_spare_bandwidth());
+        let used = table
+            .files()
+            .iter()
+            .filter(|(_, file)| file.spans > 0 && self.has_space_to_drain(file.live_bytes));
+        let overdue = used.clone().filter(|(_, file)| file.is_overdue(now_ms));
+        overdue
+            .chain(used.filter(|_| has_spare_bandwidth))
+            .map(|(file, _)| *file)
+            .find(|file| self.has_all_logs(*file))
+    }
+
+    /// The copy may use half of the reserve, because it frees more than it takes.
+    fn has_space_to_drain(&self, bytes: u64) -> bool {
+        self.free_bytes.get() >= bytes + self.config.low_space_bytes / 2
+    }
+
+    /// The same with a new measurement.
+    pub(super) async fn check_space_to_drain(&self, bytes: u64) -> Result<(), StorageError> {
+        let data_dir = &self.config.data_dir;
+        if self.disk.free_space(data_dir).await? >= bytes + self.config.low_space_bytes / 2 {
+            return Ok(());
+        }
+        let cause =
+            io::Error::new(io::ErrorKind::StorageFull, format!("no space for a copy of {bytes} bytes"));
+        Err(DiskError::new("drain the retained journal files in", data_dir, cause).into())
+    }
+
+    fn has_spare_bandwidth(&self) -> bool {
+        !self.saturation.borrow().is_saturated()
+            && !self.retained.has_readers()
+            && !self.config.retains_eagerly
+    }
+
+    fn is_overdue(&self, file: FileNumber) -> bool {
+        self.retained.table().files().get(&file).is_some_and(|file| file.is_overdue(self.now_ms.get()))
+    }
+
+    fn may_drain(&self, file: FileNumber) -> bool {
+        self.has_spare_bandwidth() || self.is_overdue(file)
+    }
+
+    /// False while a log is being removed, whose spans will end with it.
+    fn has_all_logs(&self, file: FileNumber) -> bool {
+        self.retained.table().spans_in(file).iter().all(|(id, _)| self.by_id.borrow().contains_key(id))
+    }
+
+    /// Gives up between two spans if `may_continue` says so.
+    async fn drain_file(
+        &self,
+        file: FileNumber,
+        may_continue: impl Fn() -> bool,
+    ) -> Result<(), StorageError> {
+        let (spans, access) = (self.retained.table().spans_in(file), self.retained.access_for_copying(file));
+        for (id, span) in spans {
+            // The flusher goes first: if it fell behind, it would retain more than this frees.
+            let may_write =
+                || self.is_over() || !self.needs_flush() || !may_continue() || self.is_overdue(file);
+            self.retained.changed.wait_until(may_write).await;
+            let Some(log) = self.log_by_id(&id).filter(|_| may_continue()) else { return Ok(()) };
+            self.copy_span(&self.retained, id, span, Target::Log(&log), access).await?;
+        }
+        self.retained.drained_file(file);
+        Ok(())
+    }
+
+    /// Copies a span and syncs the segment, unless the span ends meanwhile. If that loses any bytes, the retained file is kept in `strays/`.
+    pub(super) async fn copy_span(
+        &self,
+        retained: &Retained<D>,
+        id: TopicIdPartition,
+        span: Span,
+        target: Target<'_, D>,
+        access: Access,
+    ) -> Result<(), StorageError> {
+        let (log, directory): (_, Option<PathBuf>) = match target {
+            Target::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
+            Target::Directory(directory) => (None, Some(directory.to_owned())),
+        };
+        // A truncation may shorten it.
+        let current = || retained.table().spans(id, span.start..span.end()).find(|it| it.file == span.file);
+        let opened = match directory {
+            Some(directory) => Some(
+                self.disk.open(&directory.join(file_name(span.start.segment, "log")), OpenMode::WRITE).await,
+            ),
+            None => None,
+        };
+        let Some(file) = opened.filter(|opened| !opened.as_ref().is_err_and(|error| error.is_not_found()))
+        else {
+            return if current().is_some() { self.keep_retained(retained, span.file).await } else { Ok(()) };
+        };
+        let (file, mut position, mut is_intact) = (file?, span.range().start, true);
+        while let Some(end) = current().map(|span| span.range().end).filter(|end| position < *end) {
+            let end = end.min((position + 1).next_multiple_of(PIECE_BYTES));
+            let len = (end - position) as usize;
+            let mut piece = self.disk.alloc(len);
+            let permit = self.gates.read(len).await;
+            let Some(is_whole) =
+                retained.read_span(&span, &file, position, &mut piece[..len], access).await?
+            else {
+                break;
+            };
+            drop(permit);
+            let _writing = match log {
+                Some(log) => Some(log.writing().await),
+                None => None,
+            };
+            self.check_open()?;
+            if current().is_some_and(|span| span.range().end >= end) {
+                let _permit = self.gates.write(len).await;
+                fill(&self.disk, &file, position, &piece[..len])
+                    .await
+                    .map_err(StorageError::from)
+                    .inspect_err(|error| self.note_flush_error(error))?;
+                add(&self.counters.segment_written_bytes, len as u64);
+                (position, is_intact) = (end, is_intact && is_whole);
+            }
+        }
+        file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
+        if is_intact { Ok(()) } else { self.keep_retained(retained, span.file).await }
+    }
+
+    fn check_open(&self) -> Result<(), StorageError> {
+        self.check_healthy()?;
+        if self.switches.closing.get() { Err(StorageError::Closing) } else { Ok(()) }
+    }
+
+    /// Links a retained file into `strays/`, because it has records that cannot be copied to their segment.
+    pub(super) async fn keep_retained(
+        &self,
+        retained: &Retained<D>,
+        file: FileNumber,
+    ) -> Result<(), StorageError> {
+        let directory = strays::latest_strays(&self.disk, &self.config.data_dir).await?.join(retained.name());
+        tracing::warn!(path = %directory.display(), file, "keeping a retained journal file whose records cannot be copied to their segment");
+        Ok(retained.keep(file, &directory).await?)
+    }
+}
+
+impl<D: Disk> LogInner<D> {
+    /// Copies the log's spans that overlap `places` to their segments. The caller must not have the log for writing.
+    pub(crate) async fn drain(&self, places: Range<Place>) -> Result<(), StorageError> {
+        self.drain_to(places, Target::Log(self)).await
+    }
+
+    async fn drain_to(&self, places: Range<Place>, target: Target<'_, D>) -> Result<(), StorageError> {
+        let retained = &self.shared.retained;
+        let spans: Vec<_> = retained.table().spans(self.id, places).collect();
+        let (Some(first), Some(last)) = (spans.first(), spans.last()) else { return Ok(()) };
+        self.shared.check_space_to_drain(spans.iter().map(|span| u64::from(span.bytes)).sum()).await?;
+        for span in &spans {
+            Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents)).await?;
+        }
+        retained.drained_spans(self.id, *first, *last);
+        Ok(())
+    }
+
+    /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the retained files in `strays/` instead.
+    pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
+        match self.drain(Place::MIN..Place::MAX).await {
+            Err(error) if error.is_out_of_space() => self.keep_spans(Place::MIN..Place::MAX).await,
+            drained => drained,
+        }
+    }
+
+    /// The same during recovery, when nothing else writes to the log, and its state may not know its directory.
+    pub(crate) async fn preserve_spans_at_start(&self, places: Range<Place>) -> Result<(), StorageError> {
+        let (shared, directory) = (&self.shared, self.directory());
+        if !shared.retained.table().has_spans(self.id, places.clone()) {
+            return Ok(());
+        }
+        if read_metadata(&shared.disk, &directory).await?.is_none_or(|owner| owner == self.id.topic_id) {
+            match self.drain_to(places.clone(), Target::Directory(&directory)).await {
+                Err(error) if error.is_out_of_space() => {}
+                drained => return drained,
+            }
+        }
+        self.keep_spans(places).await
+    }
+
+    async fn keep_spans(&self, places: Range<Place>) -> Result<(), StorageError> {
+        let retained = &self.shared.retained;
+        let spans: Vec<_> = retained.table().spans(self.id, places.clone()).collect();
+        for span in spans {
+            self.shared.keep_retained(retained, span.file).await?;
+        }
+        retained.discard(self.id, places);
+        Ok(())
+    }
+}

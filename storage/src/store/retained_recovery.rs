@@ -1,0 +1,134 @@
+//! What a start does with spans that no log of the store can use: those of an earlier number of shards, and those of unwanted partitions.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::partition::directory::read_metadata;
+use crate::retained::{Place, Retained};
+use crate::store::config::TopicStatus;
+use crate::store::drain::Target;
+use crate::store::shared::Shared;
+use crate::store::strays::{STRAYS, directories};
+use crate::types::{PartitionId, TopicIdPartition};
+
+type Directories = BTreeMap<TopicIdPartition, PathBuf>;
+
+impl<D: Disk> Shared<D> {
+    /// Copies what an old shard has retained for this shard's logs, before they are recovered. All new shards read its files, so none changes them.
+    pub(super) async fn take_over_spans(&self, old: &Retained<D>) -> Result<(), StorageError> {
+        let (mut targets, partitions) = (Directories::new(), old.table().partitions());
+        let logs: Vec<_> = partitions.iter().filter_map(|id| self.log_by_id(id)).collect();
+        for log in &logs {
+            if read_metadata(&self.disk, &log.directory()).await?.is_none_or(|owner| owner == log.id.topic_id)
+            {
+                targets.insert(log.id, log.directory());
+            }
+        }
+        if self.config.shard == 0 {
+            self.keep_damaged_files(old).await?;
+        }
+        self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await.inspect_err(|error| {
+            if error.is_out_of_space() {
+                tracing::error!("start with the former number of cores, and wait until broker_journal_retained_files is 0");
+            }
+        })
+    }
+
+    /// Links the files whose spans are unknown into `strays/`.
+    pub(super) async fn keep_damaged_files(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+        for file in retained.damaged_files() {
+            self.keep_retained(retained, file).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes the directories of unwanted partitions that are kept. Call it when the logs have been recovered, which may set some aside.
+    pub(super) async fn settle_unwanted_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+        let (config, is_migrating) = (&self.config, self.switches.migrating.get());
+        let mut unwanted = retained.table().partitions();
+        unwanted.retain(|id| self.log_by_id(id).is_none());
+        if unwanted.is_empty() || is_migrating && config.shard > 0 {
+            return Ok(());
+        }
+        let (mut set_aside, strays) = (Directories::new(), config.data_dir.join(STRAYS));
+        let mut numbers: Vec<u64> =
+            directories(&self.disk, &strays).await?.iter().filter_map(|name| name.parse().ok()).collect();
+        numbers.sort_unstable();
+        for number in numbers {
+            set_aside.extend(self.find_partitions(&strays.join(number.to_string())).await?);
+        }
+        let present = self.find_partitions(&self.topics_dir()).await?;
+        let (mut kept, mut ended) = (Vec::new(), Vec::new());
+        for id in unwanted {
+            match (config.topic_status)(id) {
+                TopicStatus::Gone => ended.push(id),
+                // It belongs to another shard, or is removed when the store is open.
+                TopicStatus::Live if present.contains_key(&id) || config.strays.is_none() => {
+                    self.moved.borrow_mut().extend((!is_migrating).then_some(id));
+                }
+                TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Unknown => kept.push(id),
+            }
+        }
+        set_aside.extend(present);
+        match self.copy_spans(retained, &kept, &set_aside).await {
+            Err(error) if error.is_out_of_space() => {
+                self.copy_spans(retained, &kept, &Directories::new()).await?
+            }
+            copied => copied?,
+        }
+        ended.into_iter().chain(kept).for_each(|id| retained.discard(id, Place::MIN..Place::MAX));
+        Ok(())
+    }
+
+    /// The partition directories in `parent`.
+    async fn find_partitions(&self, parent: &Path) -> Result<Directories, StorageError> {
+        let mut found = Directories::new();
+        for name in directories(&self.disk, parent).await? {
+            if let Some(partition) = name.rsplit_once('-').and_then(|(_, number)| number.parse().ok())
+                && let Some(topic_id) = read_metadata(&self.disk, &parent.join(&name)).await?
+            {
+                found.insert(TopicIdPartition::new(topic_id, PartitionId(partition)), parent.join(name));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Copies the spans of `partitions`, which are sorted. The files of those without a directory are kept.
+    async fn copy_spans(
+        &self,
+        retained: &Retained<D>,
+        partitions: &[TopicIdPartition],
+        targets: &Directories,
+    ) -> Result<(), StorageError> {
+        let files: Vec<_> = retained.table().files().keys().copied().collect();
+        if !partitions.is_empty() && !targets.is_empty() {
+            let bytes = |id: &TopicIdPartition| {
+                retained
+                    .table()
+                    .spans(*id, Place::MIN..Place::MAX)
+                    .map(|span| u64::from(span.bytes))
+                    .sum::<u64>()
+            };
+            self.check_space_to_drain(partitions.iter().map(bytes).sum()).await?;
+            tracing::info!(
+                partitions = partitions.len(),
+                files = files.len(),
+                "copying records from retained journal files to their segments"
+            );
+        }
+        for file in files {
+            let (spans, access) = (retained.table().spans_in(file), retained.access_for_copying(file));
+            for (id, span) in spans.into_iter().filter(|(id, _)| partitions.binary_search(id).is_ok()) {
+                match targets.get(&id) {
+                    Some(directory) => {
+                        self.copy_span(retained, id, span, Target::Directory(directory), access).await?
+                    }
+                    None => self.keep_retained(retained, file).await?,
+                }
+            }
+        }
+        Ok(())
+    }
+}

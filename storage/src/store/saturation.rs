@@ -1,0 +1,119 @@
+//! Whether the disk lacks the bandwidth to write each byte twice. Pure.
+//!
+//! The evidence is that the flusher falls behind. Copying then stops until the load has halved, or at the longest for a time that doubles
+//! whenever the flusher falls behind again.
+
+use std::ops::RangeInclusive;
+
+use crate::clock::MonotonicMs;
+
+/// The flusher is behind when the journal has grown by this many files during consecutive rounds.
+const FILES_BEHIND: usize = 2;
+const HOLD_MS: RangeInclusive<i64> = 30_000..=480_000;
+/// Ticks for which the load must stay below half of its peak.
+const CALM_TICKS: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct Saturation {
+    /// The fewest journal files in use since the flusher was last idle.
+    fewest_files: Option<usize>,
+    period: Option<Period>,
+    /// The end and the length of the last period that has expired under load.
+    expired: Option<(MonotonicMs, i64)>,
+    last_tick: (MonotonicMs, u64),
+}
+
+#[derive(Debug)]
+struct Period {
+    until_ms: MonotonicMs,
+    hold_ms: i64,
+    peak_bytes_per_ms: u64,
+    calm_ticks: u32,
+}
+
+impl Saturation {
+    pub fn is_saturated(&self) -> bool {
+        self.period.is_some()
+    }
+
+    pub fn flusher_is_idle(&mut self) {
+        self.fewest_files = None;
+    }
+
+    /// A round of the flusher begins. `is_pressed` says that appends will soon have to wait for it.
+    pub fn round_begins(&mut self, used_files: usize, is_pressed: bool, now_ms: MonotonicMs) {
+        let fewest = self.fewest_files.map_or(used_files, |fewest| fewest.min(used_files));
+        self.fewest_files = Some(fewest);
+        if self.period.is_none() && (is_pressed || used_files >= fewest + FILES_BEHIND) {
+            let recent = self.expired.take().filter(|(end_ms, _)| now_ms - *end_ms < *HOLD_MS.start());
+            let hold_ms = recent.map_or(*HOLD_MS.start(), |(_, hold_ms)| (2 * hold_ms).min(*HOLD_MS.end()));
+            self.period =
+                Some(Period { until_ms: now_ms + hold_ms, hold_ms, peak_bytes_per_ms: 0, calm_ticks: 0 });
+        }
+    }
+
+    /// To be called about every second, with the bytes that were appended so far.
+    pub fn tick(&mut self, now_ms: MonotonicMs, appended_bytes: u64) {
+        let (last_ms, last_bytes) = std::mem::replace(&mut self.last_tick, (now_ms, appended_bytes));
+        let Some(period) = &mut self.period else { return };
+        let rate = (appended_bytes - last_bytes) / (now_ms - last_ms).max(1).unsigned_abs();
+        period.peak_bytes_per_ms = period.peak_bytes_per_ms.max(rate);
+        period.calm_ticks = if 2 * rate <= period.peak_bytes_per_ms { period.calm_ticks + 1 } else { 0 };
+        if now_ms >= period.until_ms {
+            self.expired = Some((now_ms, period.hold_ms));
+            self.period = None;
+        } else if period.calm_ticks >= CALM_TICKS {
+            self.period = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE_MB: u64 = 64;
+
+    /// A shard whose disk writes 130 MB/s, and serves commits first.
+    #[derive(Default)]
+    struct Shard {
+        saturation: Saturation,
+        seconds: i64,
+        appended_mb: u64,
+        backlog_mb: u64,
+    }
+
+    impl Shard {
+        /// Returns for how many seconds it was saturated.
+        fn run(&mut self, seconds: u32, rate_mb: u64) -> u32 {
+            let second = |_| {
+                (self.seconds, self.appended_mb) = (self.seconds + 1, self.appended_mb + rate_mb);
+                let now_ms = MonotonicMs(self.seconds * 1000);
+                self.backlog_mb = (self.backlog_mb + rate_mb).saturating_sub(130 - rate_mb);
+                self.saturation.round_begins((self.backlog_mb / FILE_MB) as usize, false, now_ms);
+                if self.saturation.is_saturated() || self.backlog_mb == 0 {
+                    self.backlog_mb = 0;
+                    self.saturation.flusher_is_idle();
+                }
+                self.saturation.tick(now_ms, self.appended_mb << 20);
+                u32::from(self.saturation.is_saturated())
+            };
+            (0..seconds).map(second).sum()
+        }
+    }
+
+    #[test]
+    fn a_disk_is_saturated_only_while_it_cannot_write_the_load_twice() {
+        let mut shard = Shard::default();
+        assert_eq!(shard.run(100, 60), 0);
+        assert!(shard.run(1000, 125) > 980);
+        assert!(shard.run(100, 60) < CALM_TICKS);
+    }
+
+    #[test]
+    fn a_stall_of_the_flusher_does_not_count_for_long() {
+        let mut shard = Shard::default();
+        shard.saturation.round_begins(1, true, MonotonicMs(0));
+        assert!((1..=30).contains(&shard.run(1000, 60)));
+    }
+}

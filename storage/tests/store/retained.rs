@@ -1,0 +1,381 @@
+//! Journal files that are kept instead of being copied: what readers, operators and the disk see.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use protocol::records::BatchOptions;
+use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::data_dir::FormatVersion;
+use storage::disk::sim::{SimOp, Survival};
+use storage::disk::{BLOCK, SimDisk};
+use storage::journal::Durability;
+use storage::store::{JournalBypass, TopicStatus, remove_gone_partitions};
+use storage::{LogConfig, Offset, PartitionSpec, StoreConfig};
+
+use crate::harness::*;
+use crate::repair::{Peer, remove, scrub, segments};
+
+const PARTITIONS: usize = 8;
+const TOMBSTONES: [&str; 2] = ["tombstones", "tombstones.copy"];
+const MINUTE_MS: i64 = 60_000;
+
+fn config() -> StoreConfig {
+    let mut config = StoreConfig { cache_bytes: 8 << 20, max_open_files: 64, ..retaining_config() };
+    (config.journal.file_bytes, config.journal.max_commit_bytes) = (512 << 10, 128 << 10);
+    config
+}
+
+struct Topic {
+    disk: SimDisk,
+    run: Run,
+    specs: Vec<PartitionSpec>,
+    expected: Vec<Vec<u8>>,
+}
+
+impl Topic {
+    /// About 5 MB, in several segments of each partition.
+    fn new(config: StoreConfig) -> Topic {
+        let log_config = Rc::new(LogConfig { segment_bytes: 400_000, ..small_log_config() });
+        let specs: Vec<_> = (0..PARTITIONS as i32).map(|partition| spec(partition, &log_config)).collect();
+        let disk = SimDisk::new(1);
+        let run = Run::open(&disk, config, specs.clone()).unwrap();
+        let mut topic = Topic { disk, run, specs, expected: vec![Vec::new(); PARTITIONS] };
+        topic.produce(60, 0);
+        topic
+    }
+
+    fn produce(&mut self, requests: u64, first_value: u64) {
+        for value in first_value..first_value + requests {
+            let bytes = batch(BatchOptions::default(), value, 1, 10_000, NOW + value as i64);
+            for (spec, expected) in self.specs.iter().zip(&mut self.expected) {
+                expected.extend(stored(&bytes, append(&self.run.log(spec), &bytes).unwrap().base_offset));
+            }
+            self.run.settle();
+        }
+    }
+
+    /// Shuts down, changes the disk, and starts again with an empty cache.
+    fn restart(self, config: StoreConfig, change: impl FnOnce(&SimDisk)) -> Topic {
+        self.run.shutdown();
+        change(&self.disk);
+        Topic { run: Run::open(&self.disk, config, self.specs.clone()).unwrap(), ..self }
+    }
+
+    fn crash(self) -> Topic {
+        drop(self.run);
+        let disk = self.disk.crash(Survival::Nothing, 1);
+        Topic { run: Run::open(&disk, config(), self.specs.clone()).unwrap(), disk, ..self }
+    }
+
+    fn tick(&mut self, ms: i64) {
+        self.run.pool.run_until(self.run.store.tick(MonotonicMs(NOW + ms), ProvenWallClockMs(NOW))).unwrap();
+        self.run.settle();
+    }
+
+    #[track_caller]
+    fn assert_readable(&mut self) {
+        for (spec, expected) in self.specs.iter().zip(&self.expected) {
+            let log = self.run.log(spec);
+            assert!(self.run.read_all(&log, Offset(0), 70_000) == *expected, "{log:?}");
+        }
+    }
+}
+
+fn files(disk: &SimDisk, parent: &str, extension: &str) -> Vec<PathBuf> {
+    let is_wanted =
+        |path: &PathBuf| path.starts_with(parent) && path.extension().is_some_and(|it| it == extension);
+    disk.files().into_iter().filter(is_wanted).collect()
+}
+
+fn data_files(disk: &SimDisk) -> Vec<PathBuf> {
+    files(disk, "/data/shards", "data")
+}
+
+fn contents(disk: &SimDisk, paths: &[PathBuf]) -> Vec<u8> {
+    paths.iter().flat_map(|path| disk.content(path).unwrap()).collect()
+}
+
+#[test]
+fn each_byte_is_written_once_and_read_back_after_a_crash() {
+    let mut topic = Topic::new(config());
+    let stats = topic.run.store.stats();
+    assert!(stats.segment_written_bytes < stats.appended_bytes / 4, "{stats:?}");
+    assert!(stats.undrained_bytes > stats.appended_bytes / 3 * 2, "{stats:?}");
+    topic = topic.crash();
+    assert_eq!(topic.run.store.stats().log_bytes, stats.appended_bytes);
+    topic.assert_readable();
+    let log = topic.run.log(&topic.specs[0]);
+    scrub(&mut topic.run, &log);
+    assert!(!log.is_damaged());
+}
+
+#[test]
+fn an_idle_store_ends_with_the_segments_of_one_that_never_retained() {
+    let stopped = |config| {
+        let mut topic =
+            Topic::new(config).restart(StoreConfig { retains_eagerly: false, ..self::config() }, |_| {});
+        topic.tick(0);
+        topic.run.shutdown();
+        assert_eq!(data_files(&topic.disk), Vec::<PathBuf>::new());
+        segments(&topic.disk).into_iter().map(|path| (topic.disk.content(&path), path)).collect::<Vec<_>>()
+    };
+    assert!(stopped(config()) == stopped(StoreConfig { journal_bypass: JournalBypass::Off, ..config() }));
+}
+
+#[test]
+fn nothing_is_retained_before_format_version_3_or_against_the_setting_or_without_space_for_a_copy() {
+    for config in [
+        StoreConfig { format_version: FormatVersion::V2, ..config() },
+        StoreConfig { journal_bypass: JournalBypass::Off, ..config() },
+    ] {
+        assert_eq!(Topic::new(config).run.store.stats().retained_bytes, 0);
+    }
+    let mut topic = Topic::new(config()).restart(config(), |disk| disk.set_free_space(5 << 19));
+    topic.produce(10, 60);
+    assert_eq!(topic.run.store.stats().retained_bytes, 0);
+}
+
+#[test]
+fn files_are_retained_while_the_flusher_is_behind_and_drained_when_the_load_ends() {
+    let mut topic = Topic::new(StoreConfig { retains_eagerly: false, ..config() });
+    assert_eq!(topic.run.store.stats().retained_bytes, 0);
+    let bytes = batch(BatchOptions::default(), 0, 1, 10_000, NOW);
+    for spec in (0..PARTITIONS).cycle().take(1000) {
+        topic.run.pool.run_until(topic.run.store.wait_for_room());
+        let appended = append(&topic.run.log(&topic.specs[spec]), &bytes).unwrap();
+        topic.expected[spec].extend(stored(&bytes, appended.base_offset));
+    }
+    topic.tick(1000);
+    assert!(topic.run.store.stats().retained_files > 0);
+    (2..6).for_each(|seconds| topic.tick(1000 * seconds));
+    assert_eq!(data_files(&topic.disk), Vec::<PathBuf>::new());
+    topic.crash().assert_readable();
+}
+
+#[test]
+fn the_partitions_of_a_catch_up_read_share_their_disk_reads() {
+    let mut topic = Topic::new(config()).restart(config(), |_| {});
+    let reads = Rc::new(std::cell::Cell::new(0));
+    let counter = Rc::clone(&reads);
+    topic.disk.set_pace(move |operation| {
+        counter.update(|count| count + usize::from(operation == SimOp::Read));
+        Box::pin(async {})
+    });
+    for offset in (0..60).step_by(5) {
+        for spec in &topic.specs {
+            let log = topic.run.log(spec);
+            assert!(
+                topic.run.pool.run_until(log.read(Offset(offset), Offset(60), 60_000, true)).unwrap().bytes
+                    > 0
+            );
+        }
+    }
+    assert!(reads.get() < 60 * PARTITIONS / 2, "{} reads", reads.get());
+}
+
+#[test]
+fn what_retention_deletes_is_never_copied() {
+    let mut topic = Topic::new(config());
+    topic.run.pool.run_until(topic.run.store.flush()).unwrap();
+    let before = topic.run.store.stats().segment_written_bytes;
+    topic.run.store.update_config(
+        topic.specs[0].topic_id,
+        &Rc::new(LogConfig { retention_ms: 1, ..small_log_config() }),
+    );
+    topic.run.pool.run_until(topic.run.store.enforce_retention(ProvenWallClockMs(NOW + MINUTE_MS))).unwrap();
+    topic.run.settle();
+    let stats = topic.run.store.stats();
+    assert_eq!((stats.log_bytes, data_files(&topic.disk)), (0, Vec::new()));
+    assert!(stats.segment_written_bytes - before < stats.retained_bytes / 4, "{stats:?}");
+}
+
+#[test]
+fn deleted_records_leave_the_disk_under_load_and_never_come_back() {
+    let mut topic = Topic::new(config());
+    let (deleted, files) = (topic.specs[0].clone(), data_files(&topic.disk));
+    topic.run.pool.run_until(topic.run.store.delete_partition(&deleted.id())).unwrap();
+    topic.run.pool.run_until(topic.run.store.create_partition(deleted)).unwrap();
+    topic.expected[0].clear();
+    topic.produce(20, 100);
+    topic = topic.crash();
+    topic.assert_readable();
+    topic.tick(14 * MINUTE_MS);
+    assert!(data_files(&topic.disk).starts_with(&files));
+    topic.tick(15 * MINUTE_MS);
+    assert!(data_files(&topic.disk).iter().all(|file| !files.contains(file)));
+    topic.crash().assert_readable();
+}
+
+#[test]
+fn damage_to_a_retained_file_is_never_served_and_is_repaired_from_another_replica() {
+    let damages: [fn(&SimDisk, &Path); 5] = [
+        |disk, data| TOMBSTONES.iter().for_each(|name| remove(disk, &data.with_file_name(name))),
+        |disk, data| disk.corrupt(data, 3 * BLOCK as u64, 1),
+        |disk, data| remove(disk, data),
+        |disk, data| remove(disk, &data.with_extension("index")),
+        |disk, data| disk.corrupt(&data.with_extension("index"), 24 + 44 * PARTITIONS as u64, 1),
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        let mut topic = Topic::new(config()).restart(config(), |disk| damage(disk, &data_files(disk)[1]));
+        let mut damaged = 0;
+        for (spec, expected) in topic.specs.iter().zip(&topic.expected) {
+            let (log, peer) = (topic.run.log(spec), Peer { content: expected.clone(), lacking: 0..0 });
+            let read = topic.run.try_read_all(&log, Offset(0), 70_000);
+            assert!(read.map_or(log.is_damaged(), |bytes| bytes == *expected), "damage {number}: {log:?}");
+            damaged += usize::from(log.is_damaged());
+            scrub(&mut topic.run, &log);
+            topic.run.pool.run_until(topic.run.store.repair(&log, &peer)).unwrap();
+        }
+        assert!(damaged > 0, "damage {number}");
+        topic.crash().assert_readable();
+    }
+}
+
+#[test]
+fn a_full_disk_postpones_the_drain() {
+    for successes in 0..20 {
+        let idle = StoreConfig { retains_eagerly: false, ..config() };
+        let mut topic = Topic::new(config()).restart(idle, |_| {});
+        topic.disk.fill_up_after(SimOp::Write, successes);
+        topic.tick(1000);
+        assert!(topic.run.ended.borrow().is_empty() && topic.run.store.stats().undrained_bytes > 0);
+        topic.disk.make_room();
+        topic.tick(2000);
+        assert_eq!(topic.run.store.stats().retained_files, 0);
+        topic.crash().assert_readable();
+    }
+}
+
+#[test]
+fn partitions_keep_their_retained_records_when_the_number_of_shards_changes() {
+    let Topic { disk, run, specs, expected } = Topic::new(config());
+    drop(run);
+    let disk = disk.crash(Survival::Nothing, 1);
+    let open = |shard: u32| {
+        let own = specs.iter().filter(|spec| spec.partition.0 as u32 % 2 == shard).cloned().collect();
+        Run::open(&disk, small_store_config(shard, 2), own).unwrap()
+    };
+    let mut runs = [0, 1].map(open);
+    runs.iter_mut().for_each(|run| run.pool.run_until(run.store.finish_migration()).unwrap());
+    assert_eq!(data_files(&disk), Vec::<PathBuf>::new());
+    for (index, (spec, expected)) in specs.iter().zip(&expected).enumerate() {
+        let (log, run) = (runs[index % 2].log(spec), &mut runs[index % 2]);
+        assert!(run.read_all(&log, Offset(0), 70_000) == *expected, "{log:?}");
+    }
+}
+
+#[test]
+fn a_stray_partition_has_all_its_records_in_its_directory() {
+    let unknown = || StoreConfig { topic_status: Rc::new(|_| TopicStatus::Unknown), ..config() };
+    let Topic { disk, mut run, specs, expected } = Topic::new(unknown());
+    run.pool.run_until(run.store.set_aside_partition(&specs[0].id())).unwrap();
+    run.shutdown();
+    let is_wanted = |name: &str| name != "orders-1";
+    futures::executor::block_on(remove_gone_partitions(&disk, Path::new(DATA), is_wanted, |_, _| {
+        TopicStatus::Unknown
+    }))
+    .unwrap();
+    Run::open(&disk, unknown(), specs[2..].to_vec()).unwrap().shutdown();
+    for (partition, expected) in expected.iter().enumerate().take(2) {
+        let found = contents(&disk, &files(&disk, &format!("/data/strays/1/orders-{partition}"), "log"));
+        assert!(found.starts_with(expected) && found.len() < expected.len() + BLOCK, "{partition}");
+    }
+    assert_eq!(files(&disk, "/data/strays", "data"), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn retained_records_without_a_directory_are_kept_for_the_operator() {
+    let Topic { disk, run, .. } = Topic::new(config());
+    run.shutdown();
+    let before = contents(&disk, &data_files(&disk));
+    disk.files().iter().filter(|path| path.starts_with("/data/topics")).for_each(|path| remove(&disk, path));
+    let mut run = Run::open(
+        &disk,
+        StoreConfig { topic_status: Rc::new(|_| TopicStatus::Unknown), ..config() },
+        Vec::new(),
+    )
+    .unwrap();
+    run.settle();
+    assert!(contents(&disk, &files(&disk, "/data/strays", "data")) == before);
+}
+
+#[test]
+fn a_truncation_holds_if_one_copy_of_the_tombstones_is_lost() {
+    for name in TOMBSTONES {
+        let mut topic = Topic::new(config());
+        topic.run.pool.run_until(topic.run.store.truncate_to(&topic.specs[0].id(), Offset(20))).unwrap();
+        let kept = topic.expected[0].len() / 3;
+        topic.expected[0].truncate(kept);
+        topic.produce(3, 100);
+        topic
+            .restart(config(), |disk| remove(disk, &data_files(disk)[0].with_file_name(name)))
+            .assert_readable();
+    }
+}
+
+#[test]
+fn a_file_without_its_index_is_kept_for_the_operator() {
+    let topic = Topic::new(config());
+    let file = data_files(&topic.disk)[1].clone();
+    let topic = topic.restart(config(), |disk| remove(disk, &file.with_extension("index")));
+    let kept = files(&topic.disk, "/data/strays", "data");
+    assert_eq!(kept.iter().map(|path| path.file_name()).collect::<Vec<_>>(), [file.file_name()]);
+}
+
+#[test]
+fn the_loss_of_a_file_that_was_being_drained_spares_what_was_copied() {
+    let mut topic = Topic::new(config());
+    topic.run.pool.run_until(topic.run.store.flush()).unwrap();
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    let copies: Vec<_> =
+        segments(&topic.disk).into_iter().map(|path| (topic.disk.content(&path).unwrap(), path)).collect();
+    let mut topic = Topic::new(config()).restart(config(), |disk| {
+        copies.iter().for_each(|(content, path)| write(disk, path, content));
+        write(disk, &data_files(disk)[1], &[]);
+    });
+    topic.assert_readable();
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    topic.restart(config(), |_| {}).assert_readable();
+}
+
+#[test]
+fn what_was_only_written_is_synced_before_it_is_retained() {
+    let topic = Topic::new(StoreConfig { durability: Durability::Write, ..config() });
+    assert!(topic.run.store.stats().retained_files > 0);
+    let mut topic = topic.crash();
+    for (spec, expected) in topic.specs.iter().zip(&topic.expected) {
+        let log = topic.run.log(spec);
+        let found = topic.run.read_all(&log, Offset(0), 70_000);
+        assert!(expected.starts_with(&found) && found.len() > expected.len() / 2, "{log:?}");
+    }
+}
+
+#[test]
+fn a_partition_is_set_aside_on_a_full_disk() {
+    let unknown = StoreConfig { topic_status: Rc::new(|_| TopicStatus::Unknown), ..config() };
+    let mut topic = Topic::new(unknown.clone());
+    let files_before = data_files(&topic.disk).len();
+    topic.disk.set_free_space(1000);
+    topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[0].id())).unwrap();
+    assert!(files(&topic.disk, "/data/strays", "data").len() >= files_before - 1);
+    topic.run.shutdown();
+    Run::open(&topic.disk, unknown, topic.specs[2..].to_vec()).unwrap();
+}
+
+#[test]
+fn a_start_survives_a_corrupt_commit_in_a_file_that_was_being_retained() {
+    for operation in 1..40 {
+        let mut topic = Topic::new(config());
+        topic.disk.crash_at(topic.disk.operations() + operation);
+        let bytes = batch(BatchOptions::default(), 0, 1, 10_000, NOW);
+        for spec in topic.specs.iter().cycle().take(60) {
+            let _ = append(&topic.run.log(spec), &bytes);
+        }
+        let _ = topic.run.pool.run_until(topic.run.log(&topic.specs[0]).delete_records(Offset(1)));
+        topic.run.settle();
+        drop(topic.run);
+        let disk = topic.disk.crash(Survival::Everything, 1);
+        disk.corrupt(data_files(&disk).last().unwrap(), 3 * BLOCK as u64, 1);
+        assert_eq!(Run::open(&disk, config(), topic.specs).unwrap().report.partitions, PARTITIONS);
+    }
+}
