@@ -65,14 +65,14 @@ def batches(machine: Machine, figures: Any, options: argparse.Namespace) -> None
         figures.add(f"limits: synced writes of {kib} KiB to 24 files", synced_write_rate(machine, 24, kib << 10) / 1e9, "GB/s")
     with ExitStack() as stack:
         # The brokers alternate, because the disk's speed drifts within a minute.
-        brokers = {mode: stack.enter_context(machine.broker("--memory", "1G", "--set", f"journal_bypass={mode}")) for mode in ("off", "always", "auto")}
+        brokers = {mode: stack.enter_context(machine.broker("--set", f"journal_bypass={mode}")) for mode in ("off", "always", "auto")}
         for broker in brokers.values():
             broker.bench("produce", "--rate", "max", *DEFAULT_BATCHES, *WARMUP)
         large = full_load(brokers["off"], figures, "900 KiB batches", [*LOAD, "--batch-bytes", "900KiB", *MEASURED])
         for producers in (1, 4):
             for mode, broker in brokers.items():
                 name = f"16 KiB batches, producers: {producers}, journal_bypass={mode}"
-                # The default runs as long as Kafka. That includes its measurements of the journal.
+                # The default runs as long as Kafka.
                 duration = SUSTAINED if (mode, producers) == ("auto", 1) else MEASURED
                 rate = full_load(broker, figures, name, [*DEFAULT_BATCHES, "--producers", str(producers), *duration])
                 figures.add(f"{name}, relative to 900 KiB batches", rate / large, "")

@@ -26,6 +26,7 @@ from queues import queues
 from schemas import schemas
 from shards import shards
 from small import small
+from throttled import throttled
 from tiering import tiering
 from zookeeper import zookeeper
 
@@ -373,9 +374,9 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
-USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "tiering", "zookeeper")]
+USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "throttled", "tiering", "zookeeper")]
 
 
 def main():
@@ -385,7 +386,7 @@ def main():
     parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
     parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
     parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, curve, perf_test, queues, schemas, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, curve, perf_test, queues, schemas, throttled, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
     parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the sections that compare with Kafka")
     parser.add_argument("--perf-test-jars", help="directory with the jars of Kafka's tools, for the perf_test section")
     parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
