@@ -339,7 +339,7 @@ impl<D: Disk> LogInner<D> {
                 // There is nothing to close: the next segment would have its name.
                 return self.part_from_backup(&active).await;
             }
-            if self.has_spans_from(&active, active.size - active.size % BLOCK as u64) {
+            if !active.is_corrupt && self.has_spans_from(&active, active.size - active.size % BLOCK as u64) {
                 self.write(WriteMode::Flush, &[], None).await?;
             }
             let file = self.segment_for_writing(active.base_offset).await?;
