@@ -9,6 +9,7 @@ use storage::data_dir::FormatVersion;
 use storage::disk::sim::{SimOp, Survival};
 use storage::disk::{BLOCK, SimDisk};
 use storage::journal::Durability;
+use storage::retained::SegmentFile;
 use storage::store::{JournalBypass, TopicStatus, remove_gone_partitions};
 use storage::{LogConfig, Offset, PartitionSpec, StoreConfig};
 
@@ -22,6 +23,7 @@ const MINUTE_MS: i64 = 60_000;
 fn config() -> StoreConfig {
     let mut config = StoreConfig { cache_bytes: 8 << 20, max_open_files: 64, ..retaining_config() };
     (config.journal.file_bytes, config.journal.max_commit_bytes) = (512 << 10, 128 << 10);
+    config.journal.uses_chunks = true;
     config
 }
 
@@ -377,5 +379,57 @@ fn a_start_survives_a_corrupt_commit_in_a_file_that_was_being_retained() {
         let disk = topic.disk.crash(Survival::Everything, 1);
         disk.corrupt(data_files(&disk).last().unwrap(), 3 * BLOCK as u64, 1);
         assert_eq!(Run::open(&disk, config(), topic.specs).unwrap().report.partitions, PARTITIONS);
+    }
+}
+
+#[test]
+fn tools_read_a_segment_with_its_retained_batches() {
+    let mut topic = Topic::new(config());
+    topic.run.pool.run_until(topic.run.store.truncate_to(&topic.specs[0].id(), Offset(20))).unwrap();
+    let kept = topic.expected[0].len() / 3;
+    topic.expected[0].truncate(kept);
+    topic.produce(30, 100);
+    topic.run.shutdown();
+    let root = tempfile::tempdir().unwrap();
+    let real = |path: &Path| root.path().join(path.strip_prefix("/").unwrap());
+    for path in topic.disk.files() {
+        std::fs::create_dir_all(real(&path).parent().unwrap()).unwrap();
+        std::fs::write(real(&path), topic.disk.content(&path).unwrap()).unwrap();
+    }
+    for (partition, expected) in topic.expected.iter().enumerate() {
+        let (paths, mut found) =
+            (files(&topic.disk, &format!("/data/topics/orders-{partition}"), "log"), Vec::new());
+        for path in &paths {
+            std::io::copy(&mut SegmentFile::open(&real(path)).unwrap(), &mut found).unwrap();
+        }
+        assert!(
+            found.starts_with(expected) && !contents(&topic.disk, &paths).starts_with(expected),
+            "{partition}"
+        );
+    }
+}
+
+#[test]
+fn a_segment_that_was_cut_short_before_a_span_can_be_closed() {
+    for requests in 0..2 {
+        let mut topic = Topic::new(config());
+        topic.run.pool.run_until(topic.run.store.flush()).unwrap();
+        // Tiny batches, so that the last span ends in the segment's last block.
+        let (first, tiny) = (topic.run.log(&topic.specs[0]), batch(BatchOptions::default(), 0, 1, 8, NOW));
+        let others = topic.specs.split_off(1);
+        for _ in 0..requests + 1 {
+            append(&first, &tiny).unwrap();
+            for spec in others.iter().cycle().take(60) {
+                append(&topic.run.log(spec), &batch(BatchOptions::default(), 0, 1, 10_000, NOW)).unwrap();
+            }
+            topic.run.settle();
+        }
+        append(&first, &tiny).unwrap();
+        topic.specs.extend(others);
+        let cut =
+            |disk: &SimDisk| write(disk, files(disk, "/data/topics/orders-0", "log").last().unwrap(), &[]);
+        let mut topic = topic.restart(config(), cut);
+        topic.produce(1, 0);
+        topic.run.shutdown();
     }
 }
