@@ -160,8 +160,9 @@ def recycling(machine: Machine, figures: Figures, options: argparse.Namespace) -
 
 def cache(machine, figures, options):
     """Fetch throughput from the cache."""
-    with machine.broker("--memory", "6G") as broker:
-        broker.bench("produce", "--rate", "max", "--size", "1KiB", "--batch-bytes", "64KiB", "--partitions", "8", "--connections", "2", "--duration", "1500ms", "--warmup", "0s")
+    with machine.broker() as broker:
+        # Without readers, the cache keeps 256 MiB.
+        broker.bench("produce", "--rate", "100k", "--size", "1KiB", "--batch-bytes", "64KiB", "--partitions", "8", "--connections", "2", "--duration", "2s", "--warmup", "0s")
         loopback = machine.limits()["tcp_bytes_per_second"]
         for name, how in (("1 connection", ["--connections", "1"]), ("2 connections", ["--connections", "2"]), ("4 connections", ["--connections", "4"]), ("4 consumers", ["--consumers", "4"])):
             result = broker.bench("consume", "--from", "beginning", "--no-verify", *how)
@@ -321,8 +322,8 @@ def tls(machine, figures, options):
                 served.bench("produce", *produce, "--topic", "first", "--duration", "10s")
                 written = served.bench("produce", *produce, "--topic", "tls", "--duration", "5s")
             # What is read has to be in memory.
-            with serve("--memory", "6G") as served:
-                served.bench("produce", *produce, "--topic", "tls", "--duration", "3s")
+            with serve() as served:
+                served.bench("produce", "--rate", "50k", *produce[2:], "--topic", "tls", "--duration", "3s")
                 for _ in range(4):
                     read = served.bench("consume", "--topic", "tls", "--from", "beginning", "--no-verify", "--connections", "4")
             for load, result, kinds in (("produce", written, ("decrypt", "receive_and_decrypt")), ("fetch", read, ("encrypt", "encrypt_and_send"))):
