@@ -20,7 +20,6 @@ mod io_threads;
 mod lent;
 mod open;
 mod pool;
-#[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
 mod prefault;
 pub mod sim;
 mod sys;

@@ -282,8 +282,10 @@ mod tests {
         )
     }
 
+    type ReadSpan = (TopicIdPartition, Place, Vec<Range<u64>>);
+
     /// All extents of an index, if none is damaged.
-    fn read(index: &[u8]) -> Option<Vec<(TopicIdPartition, Place, Vec<Range<u64>>)>> {
+    fn read(index: &[u8]) -> Option<Vec<ReadSpan>> {
         let read_span = |(partition, span): (_, Span)| {
             let range = span.extents.range();
             let extents = span.extents.parse(index.get(range.start as usize..range.end as usize)?)?;
