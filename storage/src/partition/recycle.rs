@@ -95,7 +95,7 @@ impl<D: Disk> Shared<D> {
         if self.has_plenty_of_space() { self.config.recycle_ms } else { 0 }
     }
 
-    fn has_plenty_of_space(&self) -> bool {
+    pub(crate) fn has_plenty_of_space(&self) -> bool {
         self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes
             && self.switches.low_space.get().is_none()
     }

@@ -100,7 +100,11 @@ impl BlockCache {
     pub fn expire(&mut self, now_ms: MonotonicMs) {
         self.readers.retain(|_, (_, read_ms)| now_ms - *read_ms < IDLE_MS);
         if now_ms - self.used_ms >= IDLE_MS {
-            (self.blocks, self.order) = Default::default();
+            self.clear();
         }
+    }
+
+    pub fn clear(&mut self) {
+        (self.blocks, self.order) = Default::default();
     }
 }

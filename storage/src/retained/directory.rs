@@ -157,7 +157,7 @@ impl<D: Disk> Retained<D> {
     pub async fn tidy(&self) -> Result<(), StorageError> {
         // Before there are new tombstones, and before a restored index could bring back spans that have ended since.
         for file in self.damaged_files() {
-            self.delete(file).await?;
+            self.delete(file, true).await?;
         }
         let names = self.names().await?;
         if !names.is_empty() {
@@ -193,6 +193,12 @@ impl<D: Disk> Retained<D> {
         self.now_ms.set(now_ms);
         self.blocks.borrow_mut().expire(now_ms);
         self.changed.notify_all();
+    }
+
+    /// Frees the blocks and closes the files that reads have left.
+    pub fn release_caches(&self) {
+        self.blocks.borrow_mut().clear();
+        self.open_files.borrow_mut().clear();
     }
 
     /// The memory of blocks that readers share.
@@ -306,8 +312,8 @@ impl<D: Disk> Retained<D> {
         self.table().files().iter().find(|(_, file)| file.spans == 0).map(|(file, _)| *file)
     }
 
-    /// Deletes an [unused](Self::unused_file) file.
-    pub async fn delete(&self, file: FileNumber) -> DiskResult<()> {
+    /// Deletes an [unused](Self::unused_file) file. Unless `is_urgent`, its space is freed gradually.
+    pub async fn delete(&self, file: FileNumber, is_urgent: bool) -> DiskResult<()> {
         // The journal may still have the file, and reuses it when it has no other name. So the name goes only after it has become meaningless.
         let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_ENDING);
         or_gone(self.disk.rename(&self.path(file, FileKind::Data), &deleted).await)?;
@@ -315,7 +321,11 @@ impl<D: Disk> Retained<D> {
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
         self.blocks.borrow_mut().remove_file(file);
-        self.disk.give_back(&deleted).await?;
+        or_gone(if is_urgent {
+            self.disk.remove(&deleted).await
+        } else {
+            self.disk.give_back(&deleted).await
+        })?;
         or_gone(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
 
         let _log = self.log.lock().await;

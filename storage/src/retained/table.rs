@@ -78,6 +78,10 @@ pub(crate) struct FileUse {
 }
 
 impl FileUse {
+    pub fn is_mostly_dead(&self) -> bool {
+        self.live_bytes < self.initial_bytes / 2
+    }
+
     /// Whether it has to be drained even if the disk is busy.
     pub fn is_overdue(&self, now_ms: MonotonicMs) -> bool {
         now_ms >= self.drain_by_ms
@@ -130,8 +134,7 @@ impl SpanTable {
                 let file = self.files.get_mut(&span.file).expect("a file outlives its spans");
                 file.live_bytes -= u64::from(std::mem::replace(&mut span.bytes, kept) - kept);
                 file.spans -= usize::from(kept == 0);
-                let delay_ms =
-                    if file.live_bytes < file.initial_bytes / 2 { RECLAIM_DELAY_MS } else { ERASE_DELAY_MS };
+                let delay_ms = if file.is_mostly_dead() { RECLAIM_DELAY_MS } else { ERASE_DELAY_MS };
                 file.drain_by_ms = file.drain_by_ms.min(now_ms + delay_ms);
                 (first, has_changed) = (first + usize::from(kept > 0), true);
             }

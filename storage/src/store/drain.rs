@@ -15,7 +15,7 @@ use crate::error::{DiskError, StorageError};
 use crate::partition::directory::read_metadata;
 use crate::partition::log::LogInner;
 use crate::partition::segment::file_name;
-use crate::retained::{Access, FileNumber, Place, Retained, Span, fill};
+use crate::retained::{Access, FileNumber, FileUse, Place, Retained, Span, fill};
 use crate::store::shared::{Shared, add};
 use crate::store::{ShardStore, strays};
 use crate::types::TopicIdPartition;
@@ -31,7 +31,11 @@ pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
         || shared.file_to_drain(),
         async |file| shared.drain_file(file, || shared.may_drain(file)).await,
     );
-    let delete = repeat(&shared, || retained.unused_file(), async |file| Ok(retained.delete(file).await?));
+    let delete = repeat(
+        &shared,
+        || retained.unused_file(),
+        async |file| Ok(retained.delete(file, !shared.has_plenty_of_space()).await?),
+    );
     try_join(drain, delete).await.map(drop).inspect_err(|error| shared.fail(error))
 }
 
@@ -88,10 +92,7 @@ impl<D: Disk> Shared<D> {
     fn file_to_drain(&self) -> Option<FileNumber> {
         let (table, now_ms, has_spare_bandwidth) =
             (self.retained.table(), self.now_ms.get(), self.has_spare_bandwidth());
-        let used = table
-            .files()
-            .iter()
-            .filter(|(_, file)| file.spans > 0 && self.has_space_to_drain(file.live_bytes));
+        let used = table.files().iter().filter(|(_, file)| file.spans > 0 && self.has_space_to_drain(file));
         let overdue = used.clone().filter(|(_, file)| file.is_overdue(now_ms));
         overdue
             .chain(used.filter(|_| has_spare_bandwidth))
@@ -99,12 +100,14 @@ impl<D: Disk> Shared<D> {
             .find(|file| self.has_all_logs(*file))
     }
 
-    /// The copy may use half of the reserve, because it frees more than it takes.
-    fn has_space_to_drain(&self, bytes: u64) -> bool {
-        self.free_bytes.get() >= bytes + self.config.low_space_bytes / 2
+    /// Draining must not get producers rejected. Only a file that frees more than its copy takes may use the reserve.
+    fn has_space_to_drain(&self, file: &FileUse) -> bool {
+        let reserve = self.config.low_space_bytes;
+        let kept_free = if file.is_mostly_dead() { reserve / 16 } else { reserve + reserve / 4 };
+        self.free_bytes.get() >= file.live_bytes + kept_free
     }
 
-    /// The same with a new measurement.
+    /// For spans that have to be copied now. They may use half of the reserve.
     pub(super) async fn check_space_to_drain(&self, bytes: u64) -> Result<(), StorageError> {
         let data_dir = &self.config.data_dir;
         if self.disk.free_space(data_dir).await? >= bytes + self.config.low_space_bytes / 2 {
@@ -197,16 +200,28 @@ impl<D: Disk> Shared<D> {
             self.check_open()?;
             if current().is_some_and(|span| span.range().end >= end) {
                 let _permit = self.gates.write(len).await;
-                fill(&self.disk, &file, position, &piece[..len])
-                    .await
-                    .map_err(StorageError::from)
-                    .inspect_err(|error| self.note_flush_error(error))?;
+                let is_filled = match fill(&self.disk, &file, position, &piece[..len]).await {
+                    Ok(()) => true,
+                    // The bad sector is in the segment, which a repair replaces.
+                    Err(error) if error.is_unreadable() => false,
+                    Err(error) => return Err(error.into()).inspect_err(|error| self.note_flush_error(error)),
+                };
                 add(&self.counters.segment_written_bytes, len as u64);
-                (position, is_intact) = (end, is_intact && is_whole);
+                self.space.note_used(len as u64);
+                (position, is_intact) = (end, is_intact && is_whole && is_filled);
             }
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
-        if is_intact { Ok(()) } else { self.keep_retained(retained, span.file).await }
+        if is_intact {
+            return Ok(());
+        }
+        if let Some(log) = log.filter(|_| current().is_some()) {
+            log.mark_corrupt(
+                span.start.segment,
+                &"some of its batches could not be copied from a retained journal file",
+            );
+        }
+        self.keep_retained(retained, span.file).await
     }
 
     fn check_open(&self) -> Result<(), StorageError> {

@@ -128,6 +128,7 @@ impl<D: Disk> Shared<D> {
                     None => self.keep_retained(retained, file).await?,
                 }
             }
+            retained.release_caches();
         }
         Ok(())
     }

@@ -433,3 +433,26 @@ fn a_segment_that_was_cut_short_before_a_span_can_be_closed() {
         topic.run.shutdown();
     }
 }
+
+#[test]
+fn draining_spares_the_reserve_unless_it_frees_space() {
+    let idle = StoreConfig { retains_eagerly: false, ..config() };
+    let mut topic = Topic::new(config()).restart(idle, |disk| disk.set_free_space(5 << 18));
+    let before = topic.run.store.stats().retained_files;
+    topic.tick(0);
+    assert_eq!(topic.run.store.stats().retained_files, before);
+    topic.disk.set_free_space(1 << 18);
+    topic.tick(1000);
+    for spec in &topic.specs[1..] {
+        topic.run.pool.run_until(topic.run.store.delete_partition(&spec.id())).unwrap();
+    }
+    topic.tick(2000);
+    assert_eq!(data_files(&topic.disk), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn a_drain_that_loses_batches_reports_the_damage() {
+    let mut topic = Topic::new(config()).restart(config(), |disk| write(disk, &data_files(disk)[1], &[]));
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    assert_eq!(topic.run.store.stats().damaged_partitions, PARTITIONS);
+}
