@@ -23,6 +23,13 @@ const SECRET_OPTIONS: [&str; 4] = ["password", "secret", "accountkey", "user_"];
 /// Longer than a cluster id or a topic id.
 const KEY_CHARACTERS_MIN: usize = 24;
 
+/// Whether the value of the setting with this normalised name, of any listener, is secret.
+pub fn is_secret(name: &str) -> bool {
+    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users", "super_digest"]
+        .iter()
+        .any(|end| name.ends_with(end))
+}
+
 /// An error message or a log line.
 pub fn message(text: &str) -> String {
     without_url_credentials(&without_private_keys(text))
@@ -72,11 +79,19 @@ pub fn path(path: &Path) -> String {
     if may_exist || is_path { text.into_owned() } else { HIDDEN.to_owned() }
 }
 
-/// The message of a command-line parser without the secrets in `arguments`; `None` if it quotes none.
+/// The message of a command-line parser without the secrets in `arguments`, of which the first is the
+/// program. `None` if it quotes none.
 pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsString>) -> Option<String> {
-    let mut shown = text.to_owned();
-    for argument in arguments {
+    let (mut shown, mut follows_secret_name) = (text.to_owned(), false);
+    for argument in arguments.skip(1) {
         let argument = argument.to_string_lossy();
+        // As in `--set NAME PASSWORD`, or a password with a space and no quotes.
+        if follows_secret_name && !argument.starts_with("--") {
+            shown = shown.replace(&format!("'{argument}'"), &format!("'{HIDDEN}'"));
+        } else {
+            let name = argument.trim_start_matches("--set=").split('=').next().unwrap_or_default();
+            follows_secret_name = is_secret(&name.to_ascii_lowercase().replace(['.', '-'], "_"));
+        }
         let option = argument.strip_prefix("--").and_then(|option| option.split_once('='));
         let given = option.map_or(&*argument, |(_, given)| given);
         // The parser quotes only the invalid item of a list.
@@ -244,7 +259,13 @@ mod tests {
 
     #[test]
     fn a_usage_error_changes_only_if_it_quotes_a_secret() {
-        let shown = |text, argument: &str| usage_error(text, &mut [argument.into()].into_iter());
+        let shown = |text, line: &str| {
+            usage_error(text, &mut format!("/secret/broker {line}").split(' ').map(Into::into))
+        };
+        for line in ["--set ssl.key.password x", "--set ssl_key_password = x", "--password y x"] {
+            assert_eq!(shown("unexpected 'x'", line).as_deref(), Some("unexpected '[hidden]'"), "{line}");
+        }
+        assert_eq!(shown("invalid 'x'", "--password y --cores x"), None);
         assert_eq!(shown("invalid 'a:b@c'", "--bootstrap=d,a:b@c").as_deref(), Some("invalid '[hidden]@c'"));
         assert_eq!(shown("invalid 'a:b'", "a:b"), None);
     }

@@ -5,18 +5,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use coord::config::ConfigType;
-pub(crate) use protocol::redact::HIDDEN;
+pub(crate) use protocol::redact::{HIDDEN, is_secret};
 use protocol::{jaas, redact};
 
 use super::Config;
 use crate::values::Value;
-
-/// Whether the value of the setting with this normalised name, of any listener, is secret.
-pub(crate) fn is_secret(name: &str) -> bool {
-    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users", "super_digest"]
-        .iter()
-        .any(|end| name.ends_with(end))
-}
 
 /// A value that the setting with this normalised name does not accept, for an error message.
 pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
