@@ -100,10 +100,14 @@ impl<D: Disk> Shared<D> {
             .find(|file| self.has_all_logs(*file))
     }
 
-    /// Draining must not get producers rejected. Only a file that frees more than its copy takes may use the reserve.
+    /// A copy takes space until its file is deleted. It may use the reserve, and so get producers rejected, only if it
+    /// frees much space, cannot wait, or they are rejected anyway.
     fn has_space_to_drain(&self, file: &FileUse) -> bool {
         let reserve = self.config.low_space_bytes;
-        let kept_free = if file.is_mostly_dead() { reserve / 16 } else { reserve + reserve / 4 };
+        let may_use_reserve = file.is_mostly_dead()
+            || file.is_overdue(self.now_ms.get())
+            || self.switches.low_space.get().is_some();
+        let kept_free = if may_use_reserve { reserve / 16 } else { reserve + reserve / 4 };
         self.free_bytes.get() >= file.live_bytes + kept_free
     }
 

@@ -456,3 +456,14 @@ fn a_drain_that_loses_batches_reports_the_damage() {
     topic.run.pool.run_until(topic.run.store.drain()).unwrap();
     assert_eq!(topic.run.store.stats().damaged_partitions, PARTITIONS);
 }
+
+#[test]
+fn a_disk_that_is_short_of_space_is_drained_when_producers_are_rejected_or_an_erasure_is_due() {
+    for (free_bytes, after_ms) in [(3 << 18, 1000), (5 << 18, 15 * MINUTE_MS)] {
+        let idle = StoreConfig { retains_eagerly: false, ..config() };
+        let mut topic = Topic::new(config()).restart(idle, |disk| disk.set_free_space(free_bytes));
+        topic.run.pool.run_until(topic.run.store.delete_partition(&topic.specs[0].id())).unwrap();
+        topic.tick(after_ms);
+        assert_eq!(data_files(&topic.disk), Vec::<PathBuf>::new(), "{free_bytes} bytes free");
+    }
+}
