@@ -181,6 +181,11 @@ impl SpanTable {
         self.logs.keys().copied().collect()
     }
 
+    /// The size of all spans.
+    pub fn live_bytes(&self) -> u64 {
+        self.files.values().map(|file| file.live_bytes).sum()
+    }
+
     pub fn files(&self) -> &BTreeMap<FileNumber, FileUse> {
         &self.files
     }
@@ -256,7 +261,7 @@ mod tests {
                 let spans = table.files.keys().flat_map(|file| table.spans_in(*file));
                 let bytes = spans.flat_map(|(id, it)| it.range().map(move |at| ((id, Place::new(it.start.segment, at)), it.file)));
                 prop_assert_eq!(&bytes.collect::<BTreeMap<_, _>>(), &model);
-                prop_assert_eq!(table.files.values().map(|file| file.live_bytes).sum::<u64>(), model.len() as u64);
+                prop_assert_eq!(table.live_bytes(), model.len() as u64);
                 prop_assert_eq!(table.has_spans(id, start..Place::MAX), model.range((id, start)..(id, Place::MAX)).count() > 0);
             }
         }

@@ -29,10 +29,18 @@ impl<D: Disk> Shared<D> {
         if self.config.shard == 0 {
             self.keep_damaged_files(old).await?;
         }
-        self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await.inspect_err(|error| {
-            if error.is_out_of_space() {
-                tracing::error!("start with the former number of cores, and wait until broker_journal_retained_files is 0");
-            }
+        self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await
+    }
+
+    /// Fails unless the spans of all old shards fit. Their files stay until the last one is copied.
+    pub(super) async fn check_space_to_take_over(&self, bytes: u64) -> Result<(), StorageError> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        self.check_space_to_drain(bytes).await.inspect_err(|_| {
+            tracing::error!(
+                "start with the former number of cores, and wait until broker_journal_retained_files is 0"
+            );
         })
     }
 
@@ -49,7 +57,7 @@ impl<D: Disk> Shared<D> {
         let (config, is_migrating) = (&self.config, self.switches.migrating.get());
         let mut unwanted = retained.table().partitions();
         unwanted.retain(|id| self.log_by_id(id).is_none());
-        if unwanted.is_empty() || is_migrating && config.shard > 0 {
+        if unwanted.is_empty() {
             return Ok(());
         }
         let (mut set_aside, strays) = (Directories::new(), config.data_dir.join(STRAYS));

@@ -126,11 +126,18 @@ impl<D: Disk> ShardStore<D> {
         let mut report = RecoveryReport { is_migrating, ..RecoveryReport::default() };
         let (mut old_scans, mut old_retained) = (Vec::new(), Vec::new());
         if is_migrating {
+            let mut retained_bytes = 0;
+            for old_shard in 0..old.shards {
+                let retained = load_retained(&old.shard_dir(&data_dir, old_shard)).await?;
+                retained_bytes += retained.table().live_bytes();
+            }
+            shared.check_space_to_take_over(retained_bytes).await?;
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
                 shared.take_over_spans(&retained).await?;
-                old_retained.push(retained);
+                // Shard 0 settles the spans that no shard wants.
+                old_retained.extend((shard == 0).then_some(retained));
                 let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
                     has_lost_checkpoints |= was_opened;
                     continue;

@@ -467,3 +467,14 @@ fn a_disk_that_is_short_of_space_is_drained_when_producers_are_rejected_or_an_er
         assert_eq!(data_files(&topic.disk), Vec::<PathBuf>::new(), "{free_bytes} bytes free");
     }
 }
+
+#[test]
+fn the_number_of_shards_does_not_begin_to_change_without_space_for_all_spans() {
+    let Topic { disk, run, specs, .. } = Topic::new(config());
+    disk.set_free_space(run.store.stats().undrained_bytes);
+    run.shutdown();
+    let before = contents(&disk, &segments(&disk));
+    let opened = Run::open(&disk, small_store_config(0, 2), specs[..PARTITIONS / 2].to_vec());
+    assert!(opened.is_err_and(|error| error.is_out_of_space()));
+    assert!(contents(&disk, &segments(&disk)) == before);
+}
