@@ -475,6 +475,7 @@ impl<D: Disk> LogInner<D> {
         segments: &mut Vec<SegmentMeta>,
         active: Option<&SegmentMeta>,
     ) -> Result<(), LogFault> {
+        self.shared.retained.discard(self.id, Place::end_of(active.copied().as_slice())..Place::MAX);
         if segments.is_empty() {
             return Ok(());
         }

@@ -221,6 +221,9 @@ impl<D: Disk> Retained<D> {
         self.last_file.update(|last| journal_file.seq.0.max(last + 1));
         let (file, index) = (self.last_file.get(), format::encode_index(spans));
         self.disk.create_dir_all(&self.directory).await?;
+        // A rewrite needs free space, which a truncation may not have.
+        let records_max = self.tombstones.borrow().len() as u64 + OBSOLETE_TOMBSTONES_MAX;
+        self.log.lock().await.take_if(|(_, records)| *records >= records_max);
         self.write_tombstones().await?;
         write_file(&self.disk, &self.path(file, FileKind::Index), &index).await?;
         self.disk.hard_link(&journal_file.path, &self.path(file, FileKind::Data)).await?;
@@ -290,7 +293,7 @@ impl<D: Disk> Retained<D> {
         };
         // Taken out, so that a write that fails or is cancelled is followed by a rewrite.
         *slot = Some(match slot.take() {
-            Some((mut logs, records)) if records < total as u64 + OBSOLETE_TOMBSTONES_MAX => {
+            Some((mut logs, records)) => {
                 for log in &mut logs {
                     log.append(&encode(total - count)).await?;
                 }

@@ -58,8 +58,9 @@ impl<D: Disk> ShardStore<D> {
         if let Some(commit) = last {
             self.durable(commit).await?;
         }
+        moved.keys().for_each(|id| self.shared.retained.discard(*id, Place::MIN..Place::MAX));
+        self.shared.retained.try_sync_tombstones().await?;
         for (id, directory) in &moved {
-            self.shared.retained.discard(*id, Place::MIN..Place::MAX);
             tracing::info!(partition = %id, "removed partition that was reassigned to other brokers");
             if let Some(directory) = directory {
                 remove_directory(&self.shared.disk, directory, id.topic_id).await?;

@@ -87,7 +87,8 @@ impl<D: Disk> Shared<D> {
             copied => copied?,
         }
         ended.into_iter().chain(kept).for_each(|id| retained.discard(id, Place::MIN..Place::MAX));
-        Ok(())
+        // Other shards are reading the files of an old one.
+        if is_migrating { Ok(()) } else { retained.try_sync_tombstones().await }
     }
 
     /// The partition directories in `parent`.

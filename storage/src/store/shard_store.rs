@@ -315,6 +315,8 @@ impl<D: Disk> ShardStore<D> {
         let _lock = self.shared.maintenance.lock().await;
         let _writing = log.writing().await;
         self.shared.retained.discard(*id, Place::MIN..Place::MAX);
+        // The partition may return on another shard, which would not sync this one's tombstones.
+        self.shared.retained.try_sync_tombstones().await?;
         self.checkpoints.write_deleted(id).await?;
         remove_directory(&self.shared.disk, &log.directory(), id.topic_id).await?;
         self.shared.files.remove_log(log.index);

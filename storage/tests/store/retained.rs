@@ -478,3 +478,15 @@ fn the_number_of_shards_does_not_begin_to_change_without_space_for_all_spans() {
     assert!(opened.is_err_and(|error| error.is_out_of_space()));
     assert!(contents(&disk, &segments(&disk)) == before);
 }
+
+#[test]
+fn the_spans_of_a_removed_replica_stay_ended_after_a_crash() {
+    let mut topic = Topic::new(config());
+    let removed = topic.specs.remove(0);
+    topic.run.pool.run_until(topic.run.store.delete_partition(&removed.id())).unwrap();
+    drop(topic.run);
+    let disk = topic.disk.crash(Survival::Nothing, 1);
+    let tiered = StoreConfig { topic_status: Rc::new(|_| TopicStatus::Tiered), ..config() };
+    Run::open(&disk, tiered, topic.specs).unwrap();
+    assert_eq!(files(&disk, "/data/strays", "data"), Vec::<PathBuf>::new());
+}
