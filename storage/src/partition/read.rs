@@ -385,10 +385,10 @@ impl<D: Disk> LogInner<D> {
         ))
     }
 
-    /// The same, but not through the cache of open files, which may hold a file that was deleted since.
+    /// The same for background work. It avoids the cache of open files, which may hold a deleted one.
     pub(crate) async fn open_uncached(&self, base_offset: Offset) -> DiskResult<SegmentReader<D>> {
         let file = self.shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::READ).await?;
-        Ok(self.reader(Rc::new(file), base_offset))
+        Ok(self.reader(Rc::new(file), base_offset).in_background())
     }
 
     /// A segment's file may have holes, so it is read only through this.

@@ -36,6 +36,7 @@ pub(crate) struct SegmentReader<D: Disk> {
     retained: Rc<Retained<D>>,
     id: TopicIdPartition,
     segment: Offset,
+    is_background: bool,
 }
 
 impl<D: Disk> Clone for SegmentReader<D> {
@@ -46,7 +47,12 @@ impl<D: Disk> Clone for SegmentReader<D> {
 
 impl<D: Disk> SegmentReader<D> {
     pub fn new(file: Rc<D::File>, retained: Rc<Retained<D>>, id: TopicIdPartition, segment: Offset) -> Self {
-        Self { file, retained, id, segment }
+        Self { file, retained, id, segment, is_background: false }
+    }
+
+    /// For readers such as the scrub, which must not postpone the drain.
+    pub fn in_background(self) -> Self {
+        Self { is_background: true, ..self }
     }
 
     /// The length of the file, or the end of the last span if that is further.
@@ -108,7 +114,8 @@ impl<D: Disk> SegmentReader<D> {
 
     fn access(&self, span: &Span, bytes: u64) -> Option<Access> {
         let (file, now_ms) = (*self.retained.table().files().get(&span.file)?, self.retained.now_ms.get());
-        let is_shared = self.retained.blocks.borrow_mut().note_read(self.id, span, &file, bytes, now_ms);
+        let is_shared = !self.is_background
+            && self.retained.blocks.borrow_mut().note_read(self.id, span, &file, bytes, now_ms);
         Some(if is_shared { Access::Blocks } else { Access::Extents })
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures::future::try_join;
+use protocol::records::{BatchError, BatchView};
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, StorageError};
@@ -69,6 +70,31 @@ impl<D: Disk> ShardStore<D> {
             self.shared.drain_file(file, || true).await?;
         }
         Ok(())
+    }
+}
+
+/// Verifies the batches of a span, piece by piece.
+#[derive(Default)]
+struct Checksums {
+    partial_batch: Vec<u8>,
+    have_failed: bool,
+}
+
+impl Checksums {
+    fn update(&mut self, piece: &[u8], remaining_bytes: u64) {
+        if self.have_failed {
+            return;
+        }
+        self.partial_batch.extend_from_slice(piece);
+        let mut position = 0;
+        while !self.have_failed && position < self.partial_batch.len() {
+            match BatchView::parse(&self.partial_batch[position..]) {
+                Ok(batch) if batch.check_crc().is_ok() => position += batch.size(),
+                Err(BatchError::Truncated { .. }) if remaining_bytes > 0 => break,
+                _ => self.have_failed = true,
+            }
+        }
+        self.partial_batch.drain(..position);
     }
 }
 
@@ -186,6 +212,7 @@ impl<D: Disk> Shared<D> {
             return if current().is_some() { self.keep_retained(retained, span.file).await } else { Ok(()) };
         };
         let (file, mut position, mut is_intact) = (file?, span.range().start, true);
+        let mut checksums = Checksums::default();
         while let Some(end) = current().map(|span| span.range().end).filter(|end| position < *end) {
             let end = end.min((position + 1).next_multiple_of(PIECE_BYTES));
             let len = (end - position) as usize;
@@ -212,20 +239,18 @@ impl<D: Disk> Shared<D> {
                 };
                 add(&self.counters.segment_written_bytes, len as u64);
                 self.space.note_used(len as u64);
+                checksums.update(&piece[..len], span.range().end - end);
                 (position, is_intact) = (end, is_intact && is_whole && is_filled);
             }
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
-        if is_intact {
-            return Ok(());
-        }
-        if let Some(log) = log.filter(|_| current().is_some()) {
+        if let Some(log) = log.filter(|_| (!is_intact || checksums.have_failed) && current().is_some()) {
             log.mark_corrupt(
                 span.start.segment,
-                &"some of its batches could not be copied from a retained journal file",
+                &"some of its batches in a retained journal file are corrupt, or could not be copied",
             );
         }
-        self.keep_retained(retained, span.file).await
+        if is_intact { Ok(()) } else { self.keep_retained(retained, span.file).await }
     }
 
     fn check_open(&self) -> Result<(), StorageError> {

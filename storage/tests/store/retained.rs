@@ -490,3 +490,23 @@ fn the_spans_of_a_removed_replica_stay_ended_after_a_crash() {
     Run::open(&disk, tiered, topic.specs).unwrap();
     assert_eq!(files(&disk, "/data/strays", "data"), Vec::<PathBuf>::new());
 }
+
+#[test]
+fn a_drain_verifies_checksums() {
+    let flip = |disk: &SimDisk| disk.corrupt(&data_files(disk)[1], 3 * BLOCK as u64, 1);
+    let mut topic = Topic::new(config()).restart(config(), flip);
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    assert_eq!(topic.run.store.stats().damaged_partitions, 1);
+}
+
+#[test]
+fn the_scrub_does_not_postpone_the_drain() {
+    let idle = StoreConfig { retains_eagerly: false, ..config() };
+    let mut topic = Topic::new(config()).restart(idle, |disk| disk.set_free_space(5 << 18));
+    let log = topic.run.log(&topic.specs[0]);
+    scrub(&mut topic.run, &log);
+    assert!(topic.run.store.stats().retained_files > 0);
+    topic.disk.set_free_space(1 << 30);
+    topic.tick(1000);
+    assert_eq!(topic.run.store.stats().retained_files, 0);
+}
