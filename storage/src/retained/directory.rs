@@ -36,6 +36,8 @@ type OpenFile<D> = ((FileNumber, FileKind), Rc<<D as Disk>::File>);
 
 pub(crate) struct Retained<D: Disk> {
     pub(super) disk: D,
+    shard_dir: PathBuf,
+    /// That of the data files and the tombstones.
     directory: PathBuf,
     pub gates: Rc<DiskGates>,
     pub(super) now_ms: Cell<MonotonicMs>,
@@ -67,7 +69,8 @@ impl<D: Disk> Retained<D> {
     ) -> Result<Rc<Self>, StorageError> {
         let retained = Retained {
             disk,
-            directory: shard_dir.join(DIRECTORY),
+            shard_dir: shard_dir.to_owned(),
+            directory: FileKind::Data.directory(shard_dir),
             gates,
             now_ms: Cell::new(now_ms),
             table: RefCell::default(),
@@ -85,7 +88,7 @@ impl<D: Disk> Retained<D> {
     }
 
     async fn load_table(&self) -> Result<(), StorageError> {
-        let names = self.names().await?;
+        let names = self.names(FileKind::Data).await?;
         let files: Vec<_> = names.iter().filter_map(|name| FileKind::Data.parse(name)).collect();
         let found = if names.is_empty() { None } else { self.read_tombstones().await? };
         let (has_tombstones, tombstones) = (found.is_some(), found.unwrap_or_default());
@@ -113,8 +116,45 @@ impl<D: Disk> Retained<D> {
         Ok(())
     }
 
-    async fn names(&self) -> DiskResult<Vec<String>> {
-        match self.disk.list(&self.directory).await {
+    /// The indexes without a usable data file. Either it is lost, or it was never added.
+    pub async fn orphaned_indexes(&self) -> DiskResult<Vec<FileNumber>> {
+        let (names, indexes) = (self.names(FileKind::Data).await?, self.names(FileKind::Index).await?);
+        let has_data = |file| {
+            ["", DELETED_ENDING]
+                .iter()
+                .any(|end| names.binary_search(&(FileKind::Data.name(file) + end)).is_ok())
+        };
+        let files = indexes.iter().filter_map(|name| FileKind::Index.parse(name));
+        Ok(files.filter(|file| !has_data(*file) || self.damaged.borrow().contains(file)).collect())
+    }
+
+    /// The start of each segment's first span that may be lost. Call it before [`tidy`](Self::tidy).
+    pub async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, Place)>> {
+        let mut suspects = Vec::new();
+        for file in self.orphaned_indexes().await? {
+            suspects
+                .extend(self.read_spans(file).await?.iter().flatten().map(|(id, span)| (*id, span.start)));
+        }
+        suspects.sort_unstable();
+        suspects.dedup_by_key(|(id, start)| (*id, start.segment));
+        Ok(suspects)
+    }
+
+    /// Call it when a checkpoint has the damage among the [suspects](Self::suspects).
+    pub async fn remove_orphaned_indexes(&self) -> DiskResult<()> {
+        for file in self.orphaned_indexes().await? {
+            self.remove_index(file).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
+        or_gone(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
+        or_gone(self.disk.sync_dir(&FileKind::Index.directory(&self.shard_dir)).await)
+    }
+
+    async fn names(&self, kind: FileKind) -> DiskResult<Vec<String>> {
+        match self.disk.list(&kind.directory(&self.shard_dir)).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
             entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
         }
@@ -159,16 +199,22 @@ impl<D: Disk> Retained<D> {
         for file in self.damaged_files() {
             self.delete(file, true).await?;
         }
-        let names = self.names().await?;
-        if !names.is_empty() {
-            self.disk.sync_dir(&self.directory).await?;
-        }
-        for name in &names {
-            let lacks_data = |file| names.binary_search(&FileKind::Data.name(file)).is_err();
-            if name.ends_with(DELETED_ENDING) {
-                self.disk.give_back(&self.directory.join(name)).await?;
-            } else if name.ends_with(".tmp") || FileKind::Index.parse(name).is_some_and(lacks_data) {
-                self.disk.remove(&self.directory.join(name)).await?;
+        for kind in [FileKind::Data, FileKind::Index] {
+            let (directory, names) = (kind.directory(&self.shard_dir), self.names(kind).await?);
+            if !names.is_empty() {
+                self.disk.sync_dir(&directory).await?;
+            }
+            for name in &names {
+                if let Some(former) = name.strip_suffix(DELETED_ENDING) {
+                    // A later file may have the same number.
+                    let deleted = FileKind::Data.parse(former);
+                    if let Some(file) = deleted.filter(|file| !self.table().files().contains_key(file)) {
+                        self.remove_index(file).await?;
+                    }
+                    self.disk.give_back(&directory.join(name)).await?;
+                } else if name.ends_with(".tmp") {
+                    self.disk.remove(&directory.join(name)).await?;
+                }
             }
         }
         if self.table().files().is_empty() {
@@ -181,7 +227,7 @@ impl<D: Disk> Retained<D> {
     }
 
     pub(super) fn path(&self, file: FileNumber, kind: FileKind) -> PathBuf {
-        self.directory.join(kind.name(file))
+        kind.path(&self.shard_dir, file)
     }
 
     pub fn table(&self) -> Ref<'_, SpanTable> {
@@ -221,12 +267,16 @@ impl<D: Disk> Retained<D> {
         self.last_file.update(|last| journal_file.seq.0.max(last + 1));
         let (file, index) = (self.last_file.get(), format::encode_index(spans));
         self.disk.create_dir_all(&self.directory).await?;
+        self.disk.create_dir_all(&FileKind::Index.directory(&self.shard_dir)).await?;
         // A rewrite needs free space, which a truncation may not have.
         let records_max = self.tombstones.borrow().len() as u64 + OBSOLETE_TOMBSTONES_MAX;
         self.log.lock().await.take_if(|(_, records)| *records >= records_max);
         self.write_tombstones().await?;
         write_file(&self.disk, &self.path(file, FileKind::Index), &index).await?;
-        self.disk.hard_link(&journal_file.path, &self.path(file, FileKind::Data)).await?;
+        if let Err(error) = self.disk.hard_link(&journal_file.path, &self.path(file, FileKind::Data)).await {
+            self.remove_index(file).await?;
+            return Err(error.into());
+        }
         Ok(PreparedFile { file, spans: format::parse_index(file, &index).expect("it was just encoded") })
     }
 
@@ -324,12 +374,13 @@ impl<D: Disk> Retained<D> {
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
         self.blocks.borrow_mut().remove_file(file);
+        // First, because an index by itself suggests a lost file.
+        self.remove_index(file).await?;
         or_gone(if is_urgent {
             self.disk.remove(&deleted).await
         } else {
             self.disk.give_back(&deleted).await
         })?;
-        or_gone(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
 
         let _log = self.log.lock().await;
         let (table, mut tombstones) = (self.table(), self.tombstones.borrow_mut());

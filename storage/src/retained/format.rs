@@ -1,6 +1,7 @@
-//! The files in a shard's `retained/` directory, since format version 3. All integers are little-endian, and all checksums CRC-32C.
+//! A shard's retained files, since format version 3. All integers are little-endian, and all checksums CRC-32C.
 //!
-//! `<number>.data` is a [journal](crate::journal) file. `<number>.index` is created before it and deleted after it:
+//! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it and deleted
+//! after it. They have separate directories, so that the loss of either is noticed.
 //!
 //! ```text
 //! header
@@ -22,7 +23,7 @@
 //!   4   4  length
 //! ```
 //!
-//! `tombstones` and `tombstones.copy` are [record logs](crate::record_log) that exist before any data file. Each record ends the spans that match it:
+//! `retained/tombstones` and `tombstones.copy` are [record logs](crate::record_log) that exist before any data file. Each record ends the spans that match it:
 //!
 //! ```text
 //!   0   8  first file
@@ -34,6 +35,7 @@
 //! ```
 
 use std::ops::{Range, RangeInclusive};
+use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 use zerocopy::little_endian::{I32, I64, U32, U64};
@@ -55,6 +57,14 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
+    pub fn directory(self, shard_dir: &Path) -> PathBuf {
+        shard_dir.join(if self == FileKind::Data { DIRECTORY } else { "spans" })
+    }
+
+    pub fn path(self, shard_dir: &Path, file: FileNumber) -> PathBuf {
+        self.directory(shard_dir).join(self.name(file))
+    }
+
     pub fn name(self, file: FileNumber) -> String {
         format!("{file:020}.{}", if self == FileKind::Data { "data" } else { "index" })
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::format::{self, DIRECTORY, FileKind, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, FileKind, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
 use super::table::{Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
@@ -19,7 +19,7 @@ use crate::types::{Offset, PartitionId, TopicIdPartition};
 #[derive(Debug)]
 pub struct SegmentFile {
     file: File,
-    /// In order, each with its shard's `retained/` directory.
+    /// In order, each with its shard's directory.
     spans: Vec<(Span, PathBuf)>,
     position: u64,
     /// The last span that was read, by its index, and its bytes.
@@ -37,9 +37,8 @@ impl SegmentFile {
         if let Some((data_dir, id, segment)) = identify(&path.canonicalize()?) {
             for shard in children(&data_dir.join("shards")).iter().flat_map(|generation| children(generation))
             {
-                let directory = shard.join(DIRECTORY);
-                let table = load(&directory, id)?;
-                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, directory.clone())));
+                let table = load(&shard, id)?;
+                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, shard.clone())));
             }
         }
         spans.sort_by_key(|(span, _)| span.start);
@@ -55,15 +54,13 @@ impl SegmentFile {
     }
 
     fn read_span(&self, index: usize) -> Vec<u8> {
-        let (span, directory) = &self.spans[index];
+        let (span, shard_dir) = &self.spans[index];
         let mut bytes = vec![0; span.bytes as usize];
         let from_retained = |bytes: &mut [u8]| {
-            let listed = read_range(
-                &File::open(directory.join(FileKind::Index.name(span.file)))?,
-                span.extents.range(),
-            )?;
+            let listed =
+                read_range(&File::open(FileKind::Index.path(shard_dir, span.file))?, span.extents.range())?;
             let extents = span.extents.parse(&listed).ok_or(io::ErrorKind::InvalidData)?;
-            let data = File::open(directory.join(FileKind::Data.name(span.file)))?;
+            let data = File::open(FileKind::Data.path(shard_dir, span.file))?;
             for (range, at) in parts_of(extents, 0..span.bytes.into()) {
                 data.read_exact_at(&mut bytes[at..][..(range.end - range.start) as usize], range.start)?;
             }
@@ -138,12 +135,13 @@ fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 /// The spans of one partition.
-fn load(directory: &Path, id: TopicIdPartition) -> io::Result<SpanTable> {
+fn load(shard_dir: &Path, id: TopicIdPartition) -> io::Result<SpanTable> {
+    let directory = &FileKind::Data.directory(shard_dir);
     let (mut table, now_ms) = (SpanTable::default(), MonotonicMs::default());
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
-        let index = match File::open(directory.join(FileKind::Index.name(file))) {
+        let index = match File::open(FileKind::Index.path(shard_dir, file)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };

@@ -1,4 +1,5 @@
-//! What a start does with spans that no log of the store can use: those of an earlier number of shards, and those of unwanted partitions.
+//! What a start does with spans that no log of the store can use: those of an earlier number of shards, those of
+//! unwanted partitions, and those of lost files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,6 +7,9 @@ use std::path::{Path, PathBuf};
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition::directory::read_metadata;
+use crate::partition::error::ReadError;
+use crate::partition::log::PartitionLog;
+use crate::partition::segment::SegmentMeta;
 use crate::retained::{Place, Retained};
 use crate::store::config::TopicStatus;
 use crate::store::drain::Target;
@@ -42,6 +46,32 @@ impl<D: Disk> Shared<D> {
                 "start with the former number of cores, and wait until broker_journal_retained_files is 0"
             );
         })
+    }
+
+    /// Marks the segments as corrupt that have holes where spans may be lost. The indexes of lost files are then
+    /// kept, because an operator may find the files again.
+    pub(super) async fn verify_suspects(
+        &self,
+        suspects: &[(TopicIdPartition, Place)],
+    ) -> Result<(), StorageError> {
+        let mut is_damaged = false;
+        for (id, start) in suspects {
+            let has_position = |segment: &SegmentMeta| {
+                segment.base_offset == start.segment && segment.size > u64::from(start.position)
+            };
+            let log = self.log_by_id(id).filter(|log| log.state.borrow().segments.iter().any(has_position));
+            let Some(log) = log.map(|inner| PartitionLog { inner }) else { continue };
+            if let Err(ReadError::Storage(error)) = log.verify_segment(start.segment, async |_| ()).await {
+                return Err(error);
+            }
+            is_damaged |= log.is_damaged();
+        }
+        if is_damaged {
+            for file in self.retained.orphaned_indexes().await? {
+                self.keep_retained(&self.retained, file).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Links the files whose spans are unknown into `strays/`.

@@ -116,6 +116,7 @@ impl<D: Disk> ShardStore<D> {
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
         shared.keep_damaged_files(&shared.retained).await?;
+        let mut suspects = shared.retained.suspects().await?;
         shared.retained.tidy().await?;
         shared.switches.migrating.set(is_migrating);
         shared.switches.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
@@ -136,6 +137,7 @@ impl<D: Disk> ShardStore<D> {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
                 shared.take_over_spans(&retained).await?;
+                suspects.extend(retained.suspects().await?);
                 // Shard 0 settles the spans that no shard wants.
                 old_retained.extend((shard == 0).then_some(retained));
                 let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
@@ -163,6 +165,7 @@ impl<D: Disk> ShardStore<D> {
             shared.settle_unwanted_spans(retained).await?;
         }
         drop(old_retained);
+        Box::pin(shared.verify_suspects(&suspects)).await?;
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
             recover_without_journal(&shared, &checkpoints).await?;
         }
@@ -176,6 +179,7 @@ impl<D: Disk> ShardStore<D> {
 
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
+        shared.retained.remove_orphaned_indexes().await?;
         // The mark of a failed start also outlasts a loss of the checkpoints, and a run of an older release.
         if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
             match disk.remove(&lost_mark).await {
@@ -560,7 +564,7 @@ impl<D: Disk> ShardStore<D> {
             direct_bytes: counters.direct_bytes.get(),
             is_bypassing_journal: shared.is_bypassing_journal(),
             retained_bytes: counters.retained_bytes.get(),
-            undrained_bytes: shared.retained.table().files().values().map(|file| file.live_bytes).sum(),
+            undrained_bytes: shared.retained.table().live_bytes(),
             retained_files: shared.retained.table().files().len(),
             journal_written_bytes: shared.journal.written_bytes(),
             recycled_segments: counters.recycled_segments.get(),

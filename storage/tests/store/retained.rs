@@ -93,6 +93,10 @@ fn data_files(disk: &SimDisk) -> Vec<PathBuf> {
     files(disk, "/data/shards", "data")
 }
 
+fn index_of(data: &Path) -> PathBuf {
+    data.parent().unwrap().with_file_name("spans").join(data.file_name().unwrap()).with_extension("index")
+}
+
 fn contents(disk: &SimDisk, paths: &[PathBuf]) -> Vec<u8> {
     paths.iter().flat_map(|path| disk.content(path).unwrap()).collect()
 }
@@ -214,8 +218,8 @@ fn damage_to_a_retained_file_is_never_served_and_is_repaired_from_another_replic
         |disk, data| TOMBSTONES.iter().for_each(|name| remove(disk, &data.with_file_name(name))),
         |disk, data| disk.corrupt(data, 3 * BLOCK as u64, 1),
         |disk, data| remove(disk, data),
-        |disk, data| remove(disk, &data.with_extension("index")),
-        |disk, data| disk.corrupt(&data.with_extension("index"), 24 + 44 * PARTITIONS as u64, 1),
+        |disk, data| remove(disk, &index_of(data)),
+        |disk, data| disk.corrupt(&index_of(data), 24 + 44 * PARTITIONS as u64, 1),
     ];
     for (number, damage) in damages.into_iter().enumerate() {
         let mut topic = Topic::new(config()).restart(config(), |disk| damage(disk, &data_files(disk)[1]));
@@ -319,7 +323,7 @@ fn a_truncation_holds_if_one_copy_of_the_tombstones_is_lost() {
 fn a_file_without_its_index_is_kept_for_the_operator() {
     let topic = Topic::new(config());
     let file = data_files(&topic.disk)[1].clone();
-    let topic = topic.restart(config(), |disk| remove(disk, &file.with_extension("index")));
+    let topic = topic.restart(config(), |disk| remove(disk, &index_of(&file)));
     let kept = files(&topic.disk, "/data/strays", "data");
     assert_eq!(kept.iter().map(|path| path.file_name()).collect::<Vec<_>>(), [file.file_name()]);
 }
@@ -509,4 +513,22 @@ fn the_scrub_does_not_postpone_the_drain() {
     topic.disk.set_free_space(1 << 30);
     topic.tick(1000);
     assert_eq!(topic.run.store.stats().retained_files, 0);
+}
+
+#[test]
+fn a_start_reports_the_segments_whose_retained_files_are_lost() {
+    let losses: [fn(&Path, &Path) -> bool; 3] = [
+        |path, data| path == data,
+        |path, data| path.parent() == data.parent(),
+        |path, _| TOMBSTONES.iter().any(|name| path.ends_with(name)),
+    ];
+    for (number, is_lost) in losses.into_iter().enumerate() {
+        let topic = Topic::new(config()).restart(config(), |disk| {
+            let data = &data_files(disk)[1];
+            disk.files().iter().filter(|path| is_lost(path, data)).for_each(|path| remove(disk, path));
+        });
+        assert_eq!(topic.run.store.stats().damaged_partitions, PARTITIONS, "loss {number}");
+        assert_ne!(files(&topic.disk, "/data/strays", "index"), Vec::<PathBuf>::new());
+        assert_eq!(topic.crash().run.store.stats().damaged_partitions, PARTITIONS, "loss {number}");
+    }
 }
