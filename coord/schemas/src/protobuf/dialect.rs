@@ -5,6 +5,7 @@
 //! | Confluent's clients | a package such as `my-db.2024` | escaped for the parser |
 //! | | a default in proto3 | parsed separately, as proto2. Java omits a value that equals it, so readers need it |
 //! | | columns such as `a_b` and `aB` | each has its own name in JSON |
+//! | | `(confluent.field_meta)` in a package such as `io.confluent.ksql` | resolved from the root |
 //! | editions | fields without labels; reserved names without quotes; `export`, `local`, `import option` | parsed as proto2 |
 
 use std::borrow::Cow;
@@ -22,6 +23,13 @@ use crate::tokens::{Token, is_in_word, tokens};
 
 const HYPHEN: &str = "__escaped_hyphen__";
 const DIGIT: &str = "__escaped_digit__";
+const META_OPTIONS: [&str; 5] = [
+    "confluent.file_meta",
+    "confluent.message_meta",
+    "confluent.field_meta",
+    "confluent.enum_meta",
+    "confluent.enum_value_meta",
+];
 
 /// What a text says apart from its descriptor.
 #[derive(Default)]
@@ -111,11 +119,13 @@ impl<'a> Rewriter<'a> {
             _ if self.notes.edition.is_some() => self.edition_as_proto2(&words, &mut new)?,
             _ => {}
         }
-        self.notes.uses_meta |= words.windows(2).any(|pair| {
-            pair[0] == "("
-                && pair[1].trim_start_matches('.').starts_with("confluent.")
-                && pair[1].ends_with("_meta")
-        });
+        for (pair, word) in words.windows(2).zip(&mut new[1..]) {
+            let name = pair[1].trim_start_matches('.');
+            if pair[0] == "(" && META_OPTIONS.contains(&name) {
+                self.notes.uses_meta = true;
+                *word = format!(".{name}").into();
+            }
+        }
         match words[..] {
             ["export" | "local", keyword, name, "{"] | [keyword, name, .., "{"] => {
                 self.blocks.push((keyword, name))

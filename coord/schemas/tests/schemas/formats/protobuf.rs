@@ -215,3 +215,10 @@ fn what_protoc_accepts_has_one_normal_form() {
     });
     assert_eq!(a, b);
 }
+
+#[test]
+fn confluent_options_resolve_in_a_package_with_that_word() {
+    let field = r#"int32 d = 1 [(confluent.field_meta) = { doc: "x" }];"#;
+    let text = format!("syntax = 'proto3'; package io.confluent.ksql; message V {{ {field} }}");
+    assert_eq!(parse(Format::Protobuf, &text).decode(&[0, 8, 7]).unwrap(), r#"{"d":7}"#);
+}
