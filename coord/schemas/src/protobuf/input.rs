@@ -1,5 +1,7 @@
 //! Passes parsed JSON to the library's JSON mapping. serde_json would round some doubles incorrectly.
 
+use std::any::type_name;
+
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
@@ -14,6 +16,11 @@ impl<'de> Deserializer<'de> for Input<'de> {
         match self.0 {
             Json::Null => visitor.visit_unit(),
             Json::Bool(value) => visitor.visit_bool(*value),
+            // The library does not ask for a float, and rejects the largest one's digits as a double.
+            Json::Number(digits) if type_name::<V::Value>() == type_name::<f32>() => {
+                let number = digits.parse::<f32>().ok().filter(|number| number.is_finite());
+                visitor.visit_f32(number.ok_or_else(|| Error::custom("float value out of range"))?)
+            }
             Json::Number(digits) => match (digits.parse::<u64>(), digits.parse::<i64>()) {
                 (Ok(number), _) => visitor.visit_u64(number),
                 (_, Ok(number @ ..0)) => visitor.visit_i64(number),

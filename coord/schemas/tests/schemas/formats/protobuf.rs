@@ -220,5 +220,12 @@ fn what_protoc_accepts_has_one_normal_form() {
 fn confluent_options_resolve_in_a_package_with_that_word() {
     let field = r#"int32 d = 1 [(confluent.field_meta) = { doc: "x" }];"#;
     let text = format!("syntax = 'proto3'; package io.confluent.ksql; message V {{ {field} }}");
-    assert_eq!(parse(Format::Protobuf, &text).decode(&[0, 8, 7]).unwrap(), r#"{"d":7}"#);
+    assert_eq!(parse(Protobuf, &text).decode(&[0, 8, 7]).unwrap(), r#"{"d":7}"#);
+}
+
+#[test]
+fn the_largest_float_can_be_encoded() {
+    let schema = parse(Protobuf, "message M { optional float v = 1; }");
+    assert_eq!(schema.encode(br#"{"v":3.4028235e38}"#, None).unwrap()[2..], f32::MAX.to_le_bytes());
+    assert!(schema.encode(br#"{"v":3.5e38}"#, None).is_err());
 }
