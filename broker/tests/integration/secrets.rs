@@ -66,6 +66,8 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
         ("BROKER_REMOTE_URL", "s3://id:a/hunter2@bucket".to_owned(), "s3://[hidden]@bucket: expected"),
         ("BROKER_REMOTE_URL", "s3://id:a hunter2@bucket".to_owned(), "s3://[hidden]@bucket"),
         ("BROKER_REMOTE_ENDPOINT", "https://[hidden]@host".to_owned(), "needs the actual value"),
+        ("BROKER_SUPER_USERS", "User:user_id=[hidden]".to_owned(), "needs the actual value"),
+        ("BROKER_REMOTE_ENDPOINT", "https://host/?code=hunter2".to_owned(), "code=[hidden]"),
         ("BROKER_REMOTE_CREDENTIALS", "id:hunter2".to_owned(), "remote_credentials = \"[hidden]\""),
         ("BROKER_ZOOKEEPER_SUPER_DIGEST", "super:hunter2".to_owned(), "digest = \"[hidden]\""),
         ("--set", PEM.to_owned(), "[hidden]"),

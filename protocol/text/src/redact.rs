@@ -17,7 +17,7 @@ use std::path::Path;
 pub const HIDDEN: &str = "[hidden]";
 
 /// Parts of the names of query parameters that hold credentials.
-const SECRET_PARAMETERS: [&str; 7] = ["auth", "credential", "key", "pass", "secret", "sig", "token"];
+const SECRET_PARAMETERS: [&str; 8] = ["auth", "code", "credential", "key", "pass", "secret", "sig", "token"];
 /// Parts of the names of options that do, in JAAS configuration, environment files and Azure's connection strings.
 const SECRET_OPTIONS: [&str; 4] = ["password", "secret", "accountkey", "user_"];
 /// Longer than a cluster id or a topic id.

@@ -8,7 +8,7 @@ use coord::config::ConfigType;
 pub(crate) use protocol::redact::{HIDDEN, is_secret};
 use protocol::{jaas, redact};
 
-use super::Config;
+use super::{Config, SETTINGS};
 use crate::values::Value;
 
 /// A value that the setting with this normalised name does not accept, for an error message.
@@ -17,14 +17,16 @@ pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
 }
 
 impl Config {
-    /// Fails if a URL comes from the output of `--print-config`.
+    /// Fails if `--print-config` has hidden a part of a value.
     pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {
-        let urls = [
-            ("remote_url", &self.remote_url),
-            ("remote_endpoint", &self.remote_endpoint),
-            ("sasl_oauthbearer_jwks_endpoint_url", &self.sasl_oauthbearer_jwks_endpoint_url),
-        ];
-        match urls.into_iter().find(|(_, url)| url.as_ref().is_some_and(|url| url.contains(HIDDEN))) {
+        let values = SETTINGS.iter().filter_map(|setting| Some((setting.name, (setting.text)(self)?)));
+        let mut values = values.chain(self.of_listeners.iter().map(|(name, value)| (&**name, value.clone())));
+        // A wholly hidden value is a secret, which its type checks, or the name of a missing file.
+        let is_hidden = |name: &str, value: &str| {
+            value.contains(HIDDEN)
+                && (value != HIDDEN || name.ends_with("_url") || name.ends_with("_endpoint"))
+        };
+        match values.find(|(name, value)| is_hidden(name, value)) {
             Some((name, _)) => {
                 Err(format!("{name} needs the actual value, which --print-config does not show"))
             }
