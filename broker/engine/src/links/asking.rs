@@ -29,6 +29,8 @@ const LOGGER: &str = "broker::cluster::asking";
 const VERSION: u8 = 1;
 const REQUEST_HEAD_BYTES: usize = 9;
 const CORRELATION_BYTES: usize = 8;
+/// The caller runs after such a response, and charges or drops it. Otherwise a fast link would fill the memory.
+const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
 /// How long one node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,10 +112,13 @@ async fn take_answers(open: Rc<AskedNode<impl NodeLink>>) {
         if frame.len() < CORRELATION_BYTES {
             break;
         }
-        let correlation = frame.get_u64();
+        let (correlation, is_large) = (frame.get_u64(), frame.len() >= LARGE_RESPONSE_BYTES);
         if let Some(waiting) = open.waiting.borrow_mut().remove(&correlation) {
             // Whoever asked may have given up.
             let _ = waiting.send(frame);
+        }
+        if is_large {
+            storage::wake::yield_now().await;
         }
     }
     open.link.close();

@@ -1,6 +1,7 @@
 //! Fetches whose results outlive the response.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
@@ -87,8 +88,16 @@ pub async fn fetch(
     max_wait_ms: i32,
 ) -> Result<Vec<Fetched>, ClientError> {
     if max_wait_ms > 0 {
-        match request(&operator.polling_client(), leader, topic, positions, isolation_level, max_wait_ms)
-            .await
+        // A long poll waits without a reservation.
+        match request(
+            &operator.fetching_client(Weak::new()),
+            leader,
+            topic,
+            positions,
+            isolation_level,
+            max_wait_ms,
+        )
+        .await
         {
             // Records have arrived, but too many at once.
             Err(error)
@@ -96,16 +105,17 @@ pub async fn fetch(
             outcome => return outcome,
         }
     }
-    let (client, tenant) = (&operator.client(), account::tenant().on_node(leader));
-    let mut permit =
-        Some(FETCHES.wait(tenant, expected_bytes(operator, topic).await).await.map_err(no_memory)?);
+    let (tenant, bytes) = (account::tenant().on_node(leader), expected_bytes(operator, topic).await);
+    let reservation = Arc::new(FETCHES.wait(tenant, bytes).await.map_err(no_memory)?);
+    let (client, mut reservation) =
+        (&operator.fetching_client(Arc::downgrade(&reservation)), Some(reservation));
     let (mut parts, mut fetched) = (vec![positions], Vec::new());
     while let Some(part) = parts.pop() {
         let mut request = request(client, leader, topic, part, isolation_level, 0).boxed_local();
         let outcome = match tokio::time::timeout(SLOW_FETCH, &mut request).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                drop(permit.take());
+                drop(reservation.take());
                 request.await
             }
         };

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
@@ -20,7 +21,7 @@ use protocol::wire::Few;
 use super::error::no_memory;
 use crate::access::Port;
 use crate::kafka::Operator;
-use crate::limits::{self, FETCHES, Share, Shortage, account};
+use crate::limits::{self, FETCHES, Share, Shortage, Tenant, account};
 
 /// The timeout that is sent in requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,27 +84,28 @@ impl<'a> Operator<'a> {
 
     /// A client that retries, for requests that are safe to repeat.
     pub fn retrying_client(self, retry_timeout: Duration) -> Client<'a> {
-        self.client_with(retry_timeout, false)
+        self.client_with(retry_timeout, None)
     }
 
-    /// A client for long polls, which wait without a share of [`FETCHES`]. A response that then gets none is dropped on arrival.
-    pub(super) fn polling_client(self) -> Client<'a> {
-        self.client_with(Duration::ZERO, true)
+    /// A client for fetches. A response that `reservation` does not cover, because there is none, it has ended or it is
+    /// too small, needs a share of [`FETCHES`] on arrival, and is dropped without one.
+    pub(super) fn fetching_client(self, reservation: Weak<Share>) -> Client<'a> {
+        self.client_with(Duration::ZERO, Some(reservation))
     }
 
-    fn client_with(self, retry_timeout: Duration, is_polling: bool) -> Client<'a> {
+    fn client_with(self, retry_timeout: Duration, reservation: Option<Weak<Share>>) -> Client<'a> {
         let config = Config {
             retry_timeout,
             ..Config::new(self.caller.port.client_id(), Vec::new(), REQUEST_TIMEOUT)
         };
-        Client::new(NodeTransport { operator: self, is_polling }, config)
+        Client::new(NodeTransport { operator: self, reservation }, config)
     }
 }
 
 /// Reaches nodes by id.
 pub struct NodeTransport<'a> {
     operator: Operator<'a>,
-    is_polling: bool,
+    reservation: Option<Weak<Share>>,
 }
 
 impl NodeTransport<'_> {
@@ -140,7 +142,7 @@ impl<'a> Transport for NodeTransport<'a> {
         let is_forwarded = matches!(target, Target::Controller);
         let stream = NodeStream {
             operator: self.operator,
-            is_polling: self.is_polling,
+            reservation: self.reservation.clone(),
             node,
             is_forwarded,
             request: None,
@@ -161,7 +163,7 @@ impl<'a> Transport for NodeTransport<'a> {
 /// Exchanges one request at a time with one node. A request is delivered when its response is awaited.
 pub struct NodeStream<'a> {
     operator: Operator<'a>,
-    is_polling: bool,
+    reservation: Option<Weak<Share>>,
     node: BrokerId,
     /// Whether `node` forwards the requests to the active controller.
     is_forwarded: bool,
@@ -181,13 +183,12 @@ impl NodeStream<'_> {
         ClientError::Connection { address: self.peer(), source: io::Error::other(reason.into()) }
     }
 
-    /// `None` if the response to a long poll was dropped.
-    async fn exchange(&self, request: Bytes) -> Result<Option<(Vec<Bytes>, Share)>, String> {
+    /// The inner error says why the response was dropped.
+    async fn exchange(&self, request: Bytes) -> Result<Result<Arrived, Shortage>, String> {
         static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
         let Operator { admin, caller } = self.operator;
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
-        // A local leader returns recent batches, which its cache holds anyway.
-        let (is_charged, tenant) = (self.is_polling && !is_local, account::tenant().on_node(node.0));
+        let (reservation, tenant) = (self.reservation.clone(), account::tenant().on_node(node.0));
         let session = caller.session.clone();
         let shard = match caller.port {
             Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shards()),
@@ -203,15 +204,35 @@ impl NodeStream<'_> {
                     true => operator_links::answer_here(&shard, session, request).await,
                     false => peers::answer_there(&shard, node, &session, request).await,
                 }?;
-                let bytes = segments.iter().map(Bytes::len).sum();
-                let share = match is_charged && bytes > account::FREE_BYTES {
-                    true => FETCHES.try_take(tenant, bytes),
-                    false => Some(FETCHES.empty(tenant)),
-                };
-                Ok(share.map(|share| (segments, share)))
+                Ok(Arrived::new(segments, reservation, tenant))
             }
         });
         response.await
+    }
+}
+
+/// A response on its way from a shard to an HTTP thread.
+struct Arrived {
+    segments: Vec<Bytes>,
+    bytes: usize,
+    _share: Option<Arc<Share>>,
+}
+
+impl Arrived {
+    fn new(
+        segments: Vec<Bytes>,
+        reservation: Option<Weak<Share>>,
+        tenant: Tenant,
+    ) -> Result<Arrived, Shortage> {
+        let bytes = limits::check_item(segments.iter().map(Bytes::len).sum())?;
+        let share = reservation.filter(|_| bytes > account::FREE_BYTES).map(|reservation| {
+            // The largest reservation is half of the largest response.
+            let reserved = reservation.upgrade().filter(|share| bytes <= 2 * share.amount());
+            reserved
+                .or_else(|| FETCHES.try_take(tenant, bytes).map(Arc::new))
+                .ok_or(Shortage::Exhausted(FETCHES.name))
+        });
+        Ok(Arrived { segments, bytes, _share: share.transpose()? })
     }
 }
 
@@ -229,9 +250,8 @@ impl Stream for NodeStream<'_> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
         let is_fetch = request.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
         match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
-            Ok(Ok(None)) => Err(no_memory(Shortage::Exhausted(FETCHES.name))),
-            Ok(Ok(Some((segments, _share)))) => {
-                let bytes = limits::check_item(segments.iter().map(Bytes::len).sum()).map_err(no_memory)?;
+            Ok(Ok(arrived)) => {
+                let Arrived { segments, bytes, _share } = arrived.map_err(no_memory)?;
                 // Readers fetch in a loop, and charge their batches themselves.
                 if !is_fetch && bytes > account::FREE_BYTES {
                     account::charge(RESPONSE_COPIES * bytes).map_err(no_memory)?;

@@ -269,23 +269,35 @@ fn slow_readers_of_an_uncached_record_and_long_urls_stay_within_memory() {
 }
 
 #[test]
-fn long_polls_of_another_leader_stay_within_memory() {
+fn batches_above_the_topics_current_limit_stay_within_memory() {
+    let (broker, [_, _, console]) = start();
+    produce(&broker, Compression::None, &vec![b'x'; 15 << 20], 0);
+    console.ok(r#"POST /v1/topics/secret/configs {"max.message.bytes":null}"#);
+    let (broker, [_, proxy, _]) = start_in(broker.terminate_keeping_data().1);
+    let read = head("GET", "/v1/topics/secret/records", 0);
+    let readers: Vec<_> = (0..30).map(|_| stalled(1, proxy.address, &read)).collect();
+    assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&200));
+    assert!(broker.peak_resident_bytes() <= MEMORY_BYTES, "{} MiB", broker.peak_resident_bytes() >> 20);
+}
+
+#[test]
+fn long_polls_of_several_leaders_stay_within_memory() {
     let memory = format!("memory={MEMORY_BYTES}");
-    let cluster = RunningCluster::start(2, &[HTTP_PORTS[1], &memory]);
+    let cluster = RunningCluster::start(3, &[HTTP_PORTS[1], &memory]);
     brokerctl(
         cluster.node(1),
-        "topic create t --partitions 2 --replication-factor 1 --config max.message.bytes=6000000",
+        "topic create t --partitions 3 --replication-factor 1 --config max.message.bytes=6000000",
         "",
     );
     let proxy = Service::of(cluster.node(1), "http_proxy");
     wait_until(|| proxy.send("GET /v1/topics/t/records?from=latest").0 == 200);
-    let partition = usize::from(proxy.ok("GET /topics/t/partitions/0")["leader"] == 1);
-    let read = head("GET", &format!("/v1/topics/t/records?partition={partition}&wait=60"), 0);
-    let readers: Vec<_> = (0..100).map(|_| stalled(1, proxy.address, &read)).collect();
-    wait_until(|| pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "readers") * 512.0 >= 100.0);
-    let value = "x".repeat(5_000_000);
-    Service::of(cluster.node(2), "http_proxy")
-        .ok(&format!("POST /v1/topics/t/records?partition={partition} {value}"));
+    let read = |partition| head("GET", &format!("/v1/topics/t/records?partition={partition}&wait=60"), 0);
+    let readers: Vec<_> = (0..240).map(|index| stalled(1, proxy.address, &read(index % 3))).collect();
+    wait_until(|| pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "readers") * 512.0 >= 240.0);
+    let (producer, value) = (Service::of(cluster.node(2), "http_proxy"), "x".repeat(5_000_000));
+    for partition in 0..3 {
+        producer.ok(&format!("POST /v1/topics/t/records?partition={partition} {value}"));
+    }
     assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&200));
     let peak = cluster.node(1).peak_resident_bytes();
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
