@@ -58,6 +58,14 @@ pub fn parse_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Body
 }
 
 impl Body {
+    /// Zero for a chunked body.
+    pub fn known_length(&self) -> usize {
+        match self {
+            Body::Incoming(stream) => usize::try_from(stream.size_hint().lower()).unwrap_or(usize::MAX),
+            Body::Complete(bytes) => bytes.as_ref().map_or(0, Bytes::len),
+        }
+    }
+
     /// The next chunk, which the caller must charge.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let frame = match self {
@@ -73,10 +81,7 @@ impl Body {
     /// A large body first waits for all its memory, so that partial bodies cannot fill the budget. A slow one then gives back what it
     /// does not use yet.
     pub async fn read_all(&mut self) -> Result<Vec<u8>, BodyError> {
-        let length = match self {
-            Body::Incoming(stream) => usize::try_from(stream.size_hint().lower()).unwrap_or(usize::MAX),
-            Body::Complete(bytes) => bytes.as_ref().map_or(0, Bytes::len),
-        };
+        let length = self.known_length();
         if length > BYTES_MAX {
             return Err(too_large());
         }

@@ -88,6 +88,11 @@ pub async fn produce(
         splitter: Splitter::default(),
         buffered: account::take(0)?,
     };
+    // An ordinary request waits for its memory as on other routes. A stream takes it as its objects arrive.
+    if (account::FREE_BYTES..=body::BYTES_MAX).contains(&upload.request.body.known_length()) {
+        upload.splitter.buffer = upload.request.body.read_all().await?;
+        upload.buffered = account::transfer(body::COPIES * upload.splitter.buffer.len())?;
+    }
     // Reading before the response begins lets a client that waits for "100 Continue" go on.
     let first = upload.next().await?.ok_or_else(|| Response::error(422, "the request has no records"))?;
     let rest = stream::unfold(Some(upload), |upload| async move {
@@ -153,8 +158,10 @@ impl Upload {
             let objects = self.splitter.take_complete();
             if !objects.is_empty() {
                 let bytes: usize = objects.iter().map(Vec::len).sum();
-                account::adopt(self.buffered.split(bytes));
-                account::reserve((body::COPIES - 1) * bytes + OBJECT_BYTES * objects.len()).await?;
+                let held = self.buffered.amount() - self.splitter.buffer.len();
+                account::adopt(self.buffered.split(held));
+                account::reserve((body::COPIES * bytes + OBJECT_BYTES * objects.len()).saturating_sub(held))
+                    .await?;
                 return Ok(Some(objects));
             }
             if self.splitter.depth > 0 {

@@ -356,6 +356,19 @@ fn ordinary_heavy_requests_succeed_beside_stalled_uploads() {
 }
 
 #[test]
+fn concurrent_v3_requests_wait_for_memory() {
+    let (_broker, [registry, proxy, _]) = start();
+    let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
+    let record = json!({ "value": { "type": "STRING", "data": "x".repeat(900_000) } });
+    let request = format!("POST /v3/clusters/{}/topics/secret/records {record}", cluster.as_str().unwrap());
+    std::thread::scope(|scope| {
+        for _ in 0..25 {
+            scope.spawn(|| assert_eq!(proxy.ok(&request)["error_code"], 200));
+        }
+    });
+}
+
+#[test]
 fn idle_connections_give_way_to_new_ones() {
     let (broker, [registry, proxy, console]) = start();
     for (service, pool, path, count) in [
