@@ -19,6 +19,8 @@ const LOGGER: &str = "broker::admin::server";
 
 /// Enough for the largest request body and the largest decoded record.
 const MEMORY_BYTES_MIN: usize = 96 << 20;
+/// The buffers of a connection, which are not charged to [`MEMORY`].
+const CONNECTION_BYTES: usize = 64 << 10;
 
 /// Bytes of requests, records and responses.
 pub static MEMORY: FairPool = FairPool::with_reserve("memory", MEMORY_BYTES_MIN);
@@ -60,6 +62,11 @@ pub(crate) fn set_memory(node_bytes: u64) {
     heap::NODE_BYTES.store(node_bytes, std::sync::atomic::Ordering::Relaxed);
     MEMORY.set_capacity(usize::try_from(node_bytes / 4).unwrap_or(usize::MAX).max(MEMORY_BYTES_MIN));
     FETCHES.set_capacity(MEMORY.capacity() / 2);
+}
+
+/// The memory that the record cache leaves to HTTP.
+pub(crate) fn used_bytes() -> usize {
+    MEMORY.usage().used + CONNECTION_BYTES * CONNECTIONS.iter().map(|pool| pool.usage().used).sum::<usize>()
 }
 
 /// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at once.

@@ -61,7 +61,7 @@ impl Admin {
         link: Arc<HttpLink>,
     ) -> Admin {
         limits::set_memory(broker.shard_memory_bytes * broker.shards() as u64);
-        link.memory_bytes.get_or_init(|| || limits::MEMORY.usage().used);
+        link.memory_bytes.get_or_init(|| limits::used_bytes);
         let session =
             Session::of_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());
         Admin {
