@@ -82,3 +82,9 @@ impl Call<'_> {
         Ok(items.into_iter().skip(offset).take(limit).collect())
     }
 }
+
+/// The latest version of a subject, or of its alias target, if the caller may read it.
+pub fn latest_version(admin: &Admin, caller: &Caller, name: &str) -> Result<Arc<Version>, Response> {
+    let call = Call { admin, caller, query: &Query::default(), context: "" };
+    call.version(&call.subject(name), Selector::Latest, Deleted::Hidden)
+}

@@ -14,5 +14,6 @@ mod strict_clients;
 mod validation;
 
 pub(crate) use call::Call;
+pub use call::latest_version;
 pub use routes::{boxed_route, is_change};
 pub(crate) use service::{answer, keep_current, serve_shards};

@@ -73,11 +73,18 @@ fn an_alias_needs_the_permissions_on_its_target() {
         .with("Content-Type: application/vnd.kafka.avro.v2+json")
         .expect(r#"POST /topics/mine {"value_schema":"\"int\"","records":[{"value":1}]} => !403"#);
 
+    let (console, produce) = (
+        console.as_user("alice", PASSWORD),
+        r#"POST /v1/topics/mine/records {"value":{"json":"{\"salary\":true}"}}"#,
+    );
+    console.expect(&format!("{produce} => !403"));
+
     let same_alias = r#"PUT /config/mine-key {"alias":"secret-value"}"#;
     allow(&deployment, ALICE, "DESCRIBE", "TOPIC", "secret");
     alice.expect(&format!("{same_alias} => !40301 WRITE\nGET /subjects/mine-value/versions => [1]"));
     allow(&deployment, ALICE, "WRITE", "TOPIC", "secret");
     alice.ok(same_alias);
+    console.ok(produce);
 }
 
 #[test]

@@ -5,7 +5,6 @@ use kafka_client::ProduceBatch;
 use protocol::partitioner::{partition_for_key, partition_without_key};
 use protocol::records::{BatchBuilder, BatchOptions, Part, RecordHeader};
 use protocol::sasl::scram::from_base64;
-use schemas::registry::{Deleted, Selector};
 use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -13,6 +12,7 @@ use uuid::Uuid;
 use broker_http::http::{Request, Response};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
+use broker_http::registry::latest_version;
 use broker_http::schema_store;
 use broker_http::schema_store::Freshness;
 
@@ -72,8 +72,7 @@ async fn encode(
     let Some(Data::Json { json }) = data else { return decode(part.name(), data) };
     let store = &operator.admin.schemas;
     store.sync(Freshness::Current).await?;
-    let latest = store
-        .read(|state| state.version(&part.subject(topic), Selector::Latest, Deleted::Hidden).cloned())?;
+    let latest = latest_version(operator.admin, operator.caller, &part.subject(topic))?;
     let encoded = store
         .encode(&latest, schema_store::Operation::Encode(None), vec![json.into()])
         .await?
