@@ -64,17 +64,20 @@ impl Parsed {
     ///
     /// The first is the same for all spellings of a schema. The others are for Protobuf, where clients may reorder declarations although
     /// that changes the meaning of some records. The second has the positions of nested messages as Java counts them, and the defaults of
-    /// enums. The third has the positions as protoc counts them.
+    /// enums. The third has the positions as protoc counts them. For Avro, the second says whether the defaults are valid.
     pub fn identity(&self, normalize: bool) -> Result<[String; 3], Invalid> {
-        let only = |text| [text, String::new(), String::new()];
         Ok(match &self.0 {
-            Kind::Avro(schema) => only(avro::print(schema, Form::Identity, true)?),
+            Kind::Avro(schema) => {
+                // The default `1.0` of a long is invalid, and must not stand in for `1`.
+                let validity = avro::check_defaults(schema).is_ok().to_string();
+                [avro::print(schema, Form::Identity, true)?, validity, String::new()]
+            }
             Kind::Protobuf(schema) => [
                 protobuf::print(schema, Form::Identity),
                 schema.positions(&|entry| !normalize && schema.is_written(entry)) + &schema.enum_defaults(),
                 schema.positions(&|_| true),
             ],
-            Kind::Json(schema) => only(schema.identity()),
+            Kind::Json(schema) => [schema.identity(), String::new(), String::new()],
         })
     }
 

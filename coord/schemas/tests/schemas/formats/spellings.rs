@@ -1,7 +1,7 @@
 //! The texts that a file, a serializer and another registry have for one schema.
 
-use schemas::Format;
 use schemas::registry::{Placement, Schema, State};
+use schemas::{Format, Parsed, Source};
 
 use super::parse;
 
@@ -41,6 +41,21 @@ fn avro_is_the_same_after_java_has_printed_it() {
                 {"name":"c","type":{"type":"array","items":"double"},"default":[1.5,0]}],"aliases":["A","B"]}"#,
         ],
     );
+}
+
+#[test]
+fn a_fraction_is_no_spelling_of_an_integer_that_avro_requires() {
+    for text in [
+        r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#,
+        r#"{"type":"record","name":"R","fields":[{"name":"a","type":"long","default":2}]}"#,
+    ] {
+        let [integer, fraction] = ["2", "2.0"].map(|number| {
+            let source =
+                Source { format: Format::Avro, text: text.replace('2', number), references: Vec::new() };
+            Parsed::new(&source).unwrap().identity(false).unwrap()
+        });
+        assert_ne!(integer[..2], fraction[..2]);
+    }
 }
 
 #[test]
