@@ -270,7 +270,9 @@ impl<D: Disk> Retained<D> {
         self.disk.create_dir_all(&FileKind::Index.directory(&self.shard_dir)).await?;
         // A rewrite needs free space, which a truncation may not have.
         let records_max = self.tombstones.borrow().len() as u64 + OBSOLETE_TOMBSTONES_MAX;
-        self.log.lock().await.take_if(|(_, records)| *records >= records_max);
+        // An operator may have removed the directory while it had no data.
+        let is_first = self.table().files().is_empty();
+        self.log.lock().await.take_if(|(_, records)| *records >= records_max || is_first);
         self.write_tombstones().await?;
         write_file(&self.disk, &self.path(file, FileKind::Index), &index).await?;
         if let Err(error) = self.disk.hard_link(&journal_file.path, &self.path(file, FileKind::Data)).await {

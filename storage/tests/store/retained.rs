@@ -532,3 +532,14 @@ fn a_start_reports_the_segments_whose_retained_files_are_lost() {
         assert_eq!(topic.crash().run.store.stats().damaged_partitions, PARTITIONS, "loss {number}");
     }
 }
+
+#[test]
+fn tombstones_that_are_removed_after_a_drain_are_created_again() {
+    let mut topic = Topic::new(config());
+    let file = data_files(&topic.disk)[0].clone();
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    topic.run.settle();
+    TOMBSTONES.iter().for_each(|name| remove(&topic.disk, &file.with_file_name(name)));
+    topic.produce(20, 100);
+    topic.crash().assert_readable();
+}
