@@ -30,6 +30,8 @@ fn fill(run: &mut Run, first_value: u64, count: u64, value_bytes: usize) -> Vec<
     let log = run.log(&partition());
     let append = |value| {
         let bytes = batch(BatchOptions::default(), value, 1, value_bytes, NOW);
+        // A large batch takes the direct path once its segment is prepared.
+        run.settle();
         stored(&bytes, run.append_durably(&log, &bytes).base_offset)
     };
     (first_value..first_value + count).flat_map(append).collect()

@@ -650,10 +650,12 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
 
 #[test]
 fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap() {
-    let mut restored = 0;
+    let (mut restored, mut config) = (0, small_store_config(0, 1));
+    // Large enough that the flusher writes no checkpoint by itself.
+    (config.cache_bytes, config.journal.file_bytes) = (4 << 20, 256 << 10);
     for operations in 1.. {
         let disk = SimDisk::new(1);
-        let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
+        let mut run = Run::open(&disk, config.clone(), Vec::new()).unwrap();
         let log = run.pool.run_until(run.store.create_partition(wanted().remove(0))).unwrap();
         for value in 0..18 {
             run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, NOW));
