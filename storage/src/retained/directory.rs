@@ -11,7 +11,7 @@ use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
-use super::format::{self, DIRECTORY, FileKind, NewSpan, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, DIRECTORY, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone};
 use super::table::{FileNumber, Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode};
@@ -51,6 +51,8 @@ pub(crate) struct Retained<D: Disk> {
     log: Mutex<Option<([RecordLog<D>; 2], u64)>>,
     /// Files whose spans are unknown. They count as unused, so they have to be [kept](Self::keep) before [`tidy`](Self::tidy).
     damaged: RefCell<Vec<FileNumber>>,
+    /// The spans that were copied with damage before their logs were open.
+    pub failed_copies: RefCell<Vec<(TopicIdPartition, Place)>>,
     /// Least recently used first.
     open_files: RefCell<Vec<OpenFile<D>>>,
     pub(super) blocks: RefCell<BlockCache>,
@@ -79,6 +81,7 @@ impl<D: Disk> Retained<D> {
             unsynced: Cell::default(),
             log: Mutex::default(),
             damaged: RefCell::default(),
+            failed_copies: RefCell::default(),
             open_files: RefCell::default(),
             blocks: RefCell::new(BlockCache::new(cache_bytes)),
             changed: Notify::default(),
@@ -93,16 +96,26 @@ impl<D: Disk> Retained<D> {
         let found = if names.is_empty() { None } else { self.read_tombstones().await? };
         let (has_tombstones, tombstones) = (found.is_some(), found.unwrap_or_default());
         let numbers = tombstones.iter().map(|tombstone| *tombstone.files.end()).chain(files.last().copied());
-        self.last_file.set(numbers.max().unwrap_or(0));
+        let markers = self.names(FileKind::Index).await?;
+        let lost: Vec<_> = markers
+            .iter()
+            .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_ENDING)?))
+            .collect();
+        self.last_file.set(numbers.chain(lost.last().copied()).max().unwrap_or(0));
         let mut indexes = stream::iter(files)
             .map(async |file| self.read_spans(file).await.map(|spans| (file, spans)))
             .buffered(INDEXES_AT_ONCE);
         while let Some((file, spans)) = indexes.try_next().await? {
-            let spans = spans.filter(|_| has_tombstones).unwrap_or_else(|| {
+            let has_returned = lost.contains(&file);
+            let spans = spans.filter(|_| has_tombstones && !has_returned).unwrap_or_else(|| {
                 tracing::error!(
                     path = %self.path(file, FileKind::Data).display(),
-                    "a retained journal file has lost its {}; segments that need it are damaged",
-                    if has_tombstones { "index" } else { "tombstones" }
+                    "a retained journal file {}; segments that need it are damaged; see docs/retained-files.md",
+                    match (has_returned, has_tombstones) {
+                        (true, _) => "was missing or unusable at an earlier start",
+                        (false, true) => "has lost its index",
+                        (false, false) => "has lost its tombstones",
+                    }
                 );
                 self.damaged.borrow_mut().push(file);
                 Vec::new()
@@ -128,9 +141,9 @@ impl<D: Disk> Retained<D> {
         Ok(files.filter(|file| !has_data(*file) || self.damaged.borrow().contains(file)).collect())
     }
 
-    /// The start of each segment's first span that may be lost. Call it before [`tidy`](Self::tidy).
+    /// The start of each segment's first span that may be lost.
     pub async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, Place)>> {
-        let mut suspects = Vec::new();
+        let mut suspects = self.failed_copies.borrow().clone();
         for file in self.orphaned_indexes().await? {
             suspects
                 .extend(self.read_spans(file).await?.iter().flatten().map(|(id, span)| (*id, span.start)));
@@ -146,6 +159,13 @@ impl<D: Disk> Retained<D> {
             self.remove_index(file).await?;
         }
         Ok(())
+    }
+
+    /// A repair moves batches within their segments, so the spans of a file that is put back would cover other batches.
+    pub async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
+        let directory = FileKind::Index.directory(&self.shard_dir);
+        self.disk.create_dir_all(&directory).await?;
+        write_file(&self.disk, &directory.join(FileKind::Index.name(file) + LOST_ENDING), &[]).await
     }
 
     async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
@@ -197,6 +217,7 @@ impl<D: Disk> Retained<D> {
     pub async fn tidy(&self) -> Result<(), StorageError> {
         // Before there are new tombstones, and before a restored index could bring back spans that have ended since.
         for file in self.damaged_files() {
+            self.mark_lost(file).await?;
             self.delete(file, true).await?;
         }
         for kind in [FileKind::Data, FileKind::Index] {
@@ -376,8 +397,10 @@ impl<D: Disk> Retained<D> {
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
         self.blocks.borrow_mut().remove_file(file);
-        // First, because an index by itself suggests a lost file.
-        self.remove_index(file).await?;
+        // First, because an index by itself suggests a lost file. That of a damaged file stays for that reason.
+        if !self.damaged.borrow().contains(&file) {
+            self.remove_index(file).await?;
+        }
         or_gone(if is_urgent {
             self.disk.remove(&deleted).await
         } else {

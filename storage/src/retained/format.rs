@@ -1,7 +1,8 @@
 //! A shard's retained files, since format version 3. All integers are little-endian, and all checksums CRC-32C.
 //!
 //! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it and deleted
-//! after it. They have separate directories, so that the loss of either is noticed.
+//! after it. They have separate directories, so that the loss of either is noticed. An empty
+//! `spans/<number>.index.lost` says that the segments have gone on without the file, so its spans must not be loaded.
 //!
 //! ```text
 //! header
@@ -47,6 +48,7 @@ use crate::types::{Offset, PartitionId, TopicIdPartition};
 pub(super) const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
+pub(super) const LOST_ENDING: &str = ".lost";
 const MAGIC: [u8; 8] = *b"RETAINED";
 const VERSION: u32 = 1;
 

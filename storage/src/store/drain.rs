@@ -90,7 +90,11 @@ impl Checksums {
         while !self.have_failed && position < self.partial_batch.len() {
             match BatchView::parse(&self.partial_batch[position..]) {
                 Ok(batch) if batch.check_crc().is_ok() => position += batch.size(),
-                Err(BatchError::Truncated { .. }) if remaining_bytes > 0 => break,
+                Err(BatchError::Truncated { needed, available })
+                    if (needed - available) as u64 <= remaining_bytes =>
+                {
+                    break;
+                }
                 _ => self.have_failed = true,
             }
         }
@@ -244,13 +248,17 @@ impl<D: Disk> Shared<D> {
             }
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
-        if let Some(log) = log.filter(|_| (!is_intact || checksums.have_failed) && current().is_some()) {
+        if is_intact && !checksums.have_failed {
+            return Ok(());
+        }
+        retained.failed_copies.borrow_mut().extend(log.is_none().then_some((id, span.start)));
+        if let Some(log) = log.filter(|_| current().is_some()) {
             log.mark_corrupt(
                 span.start.segment,
                 &"some of its batches in a retained journal file are corrupt, or could not be copied",
             );
         }
-        if is_intact { Ok(()) } else { self.keep_retained(retained, span.file).await }
+        self.keep_retained(retained, span.file).await
     }
 
     fn check_open(&self) -> Result<(), StorageError> {

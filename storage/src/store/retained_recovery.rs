@@ -50,12 +50,9 @@ impl<D: Disk> Shared<D> {
 
     /// Marks the segments as corrupt that have holes where spans may be lost. The indexes of lost files are then
     /// kept, because an operator may find the files again.
-    pub(super) async fn verify_suspects(
-        &self,
-        suspects: &[(TopicIdPartition, Place)],
-    ) -> Result<(), StorageError> {
+    pub(super) async fn verify_suspects(&self, retained: &Retained<D>) -> Result<(), StorageError> {
         let mut is_damaged = false;
-        for (id, start) in suspects {
+        for (id, start) in &retained.suspects().await? {
             let has_position = |segment: &SegmentMeta| {
                 segment.base_offset == start.segment && segment.size > u64::from(start.position)
             };
@@ -67,8 +64,16 @@ impl<D: Disk> Shared<D> {
             is_damaged |= log.is_damaged();
         }
         if is_damaged {
-            for file in self.retained.orphaned_indexes().await? {
-                self.keep_retained(&self.retained, file).await?;
+            for file in retained.orphaned_indexes().await? {
+                tracing::error!(
+                    directory = retained.name(),
+                    file,
+                    "a retained journal file is lost; see docs/retained-files.md"
+                );
+                self.keep_retained(retained, file).await?;
+                if !self.switches.migrating.get() {
+                    retained.mark_lost(file).await?;
+                }
             }
         }
         Ok(())
@@ -87,7 +92,7 @@ impl<D: Disk> Shared<D> {
         let (config, is_migrating) = (&self.config, self.switches.migrating.get());
         let mut unwanted = retained.table().partitions();
         unwanted.retain(|id| self.log_by_id(id).is_none());
-        if unwanted.is_empty() {
+        if unwanted.is_empty() || is_migrating && config.shard > 0 {
             return Ok(());
         }
         let (mut set_aside, strays) = (Directories::new(), config.data_dir.join(STRAYS));

@@ -116,7 +116,6 @@ impl<D: Disk> ShardStore<D> {
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
         shared.keep_damaged_files(&shared.retained).await?;
-        let mut suspects = shared.retained.suspects().await?;
         shared.retained.tidy().await?;
         shared.switches.migrating.set(is_migrating);
         shared.switches.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
@@ -137,9 +136,10 @@ impl<D: Disk> ShardStore<D> {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
                 shared.take_over_spans(&retained).await?;
-                suspects.extend(retained.suspects().await?);
                 // Shard 0 settles the spans that no shard wants.
-                old_retained.extend((shard == 0).then_some(retained));
+                if shard == 0 || !retained.suspects().await?.is_empty() {
+                    old_retained.push(retained);
+                }
                 let Some(found) = read_old(&disk, &old_dir, format_version).await? else {
                     has_lost_checkpoints |= was_opened;
                     continue;
@@ -163,9 +163,9 @@ impl<D: Disk> ShardStore<D> {
         let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
         for retained in old_retained.iter().chain([&shared.retained]) {
             shared.settle_unwanted_spans(retained).await?;
+            Box::pin(shared.verify_suspects(retained)).await?;
         }
         drop(old_retained);
-        Box::pin(shared.verify_suspects(&suspects)).await?;
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
             recover_without_journal(&shared, &checkpoints).await?;
         }

@@ -543,3 +543,27 @@ fn tombstones_that_are_removed_after_a_drain_are_created_again() {
     topic.produce(20, 100);
     topic.crash().assert_readable();
 }
+
+#[test]
+fn a_lost_file_that_is_put_back_is_set_aside() {
+    let topic = Topic::new(config());
+    let data = data_files(&topic.disk)[1].clone();
+    let backup = [index_of(&data), data.clone()].map(|path| (topic.disk.content(&path).unwrap(), path));
+    let topic = topic
+        .restart(config(), |disk| remove(disk, &data))
+        .restart(config(), |disk| backup.iter().for_each(|(content, path)| write(disk, path, content)));
+    assert!(!data_files(&topic.disk).contains(&data));
+    assert!(contents(&topic.disk, &files(&topic.disk, "/data/strays", "data")) == backup[1].0);
+}
+
+#[test]
+fn a_change_of_the_number_of_shards_reports_lost_and_corrupt_files() {
+    let damages: [fn(&SimDisk, &Path); 2] =
+        [|disk, data| remove(disk, data), |disk, data| disk.corrupt(data, 3 * BLOCK as u64, 1)];
+    for damage in damages {
+        let topic =
+            Topic::new(config()).restart(small_store_config(1, 2), |disk| damage(disk, &data_files(disk)[1]));
+        assert!(topic.run.store.stats().damaged_partitions > 0);
+        assert_eq!(files(&topic.disk, "/data/strays", "index").len(), 1);
+    }
+}
