@@ -54,7 +54,7 @@ start_node() { # NODE
 }
 
 start() {
-    [[ -x $broker ]] || { echo "broker binary not found at $broker: run 'cargo build --release --bin broker' or set BROKER" >&2; exit 1; }
+    [[ -x $broker ]] || { echo "broker binary not found at $broker: run 'cargo build --bin broker' or set BROKER" >&2; exit 1; }
     # Wherever it is, it is no part of a repository.
     [[ -d $dir ]] || { mkdir -p "$dir" && echo '*' >"$dir/.gitignore"; }
     if [[ ! -f $dir/secret ]]; then
@@ -67,7 +67,7 @@ start() {
     [[ $broker != */debug/broker ]] || echo "using the development build $broker; for benchmarks, set BROKER to a release build" >&2
     for n in "${started[@]}"; do
         until [[ -f $dir/$n/ready.json ]]; do
-            is_running "$n" || { echo "node $n exited during startup:" >&2; tail -n 5 "$dir/$n/log" >&2; exit 1; }
+            is_running "$n" || { echo "node $n exited during startup:" >&2; tail -n 5 "$dir/$n/log" >&2; status >&2; exit 1; }
             sleep 0.1
         done
     done
