@@ -94,7 +94,7 @@ fn a_log_switches_between_the_paths_with_its_load() {
     let disk = SimDisk::new(2);
     let mut producer = Producer::new(&disk, config(JournalBypass::Always), 2);
     for _ in 0..2 {
-        assert!(producer.produce(50, 5, VALUE_BYTES) > 0.6);
+        assert!(producer.produce(150, 5, VALUE_BYTES) > 0.6);
         producer.produce(30, 1, VALUE_BYTES);
         assert_eq!(producer.produce(10, 1, VALUE_BYTES), 0.0);
         assert_eq!(producer.produce(200, 100, 500), 0.0);
