@@ -37,7 +37,8 @@ def read_one(consumer: Consumer, what: str) -> int:
 
 def main() -> int:
     report = Report("moved-coordinator")
-    cluster = Cluster(3)
+    # The move leaves one replica. With a higher setting, the controller adds the others again.
+    cluster = Cluster(3, "--set", "offsets_topic_replication_factor=1")
     cluster.start()
     admin = quiet(AdminClient, {"bootstrap.servers": cluster.bootstrap})
     wait_until("three brokers in the metadata", lambda: len(admin.list_topics(timeout=10).brokers) == 3, seconds=PATIENCE_SECONDS)
