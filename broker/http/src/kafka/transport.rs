@@ -228,9 +228,11 @@ impl Arrived {
         let share = reservation.filter(|_| bytes > account::FREE_BYTES).map(|reservation| {
             // The largest reservation is half of the largest response.
             let reserved = reservation.upgrade().filter(|share| bytes <= 2 * share.amount());
-            reserved
-                .or_else(|| FETCHES.try_take(tenant, bytes).map(Arc::new))
-                .ok_or(Shortage::Exhausted(FETCHES.name))
+            reserved.or_else(|| FETCHES.try_take(tenant, bytes).map(Arc::new)).ok_or_else(|| {
+                // A long poll never had a reservation, and is repeated with one.
+                let shortage = Shortage::Exhausted(FETCHES.name);
+                if reservation.ptr_eq(&Weak::new()) { shortage } else { FETCHES.reject(shortage) }
+            })
         });
         Ok(Arrived { segments, bytes, _share: share.transpose()? })
     }
@@ -285,6 +287,17 @@ fn frame_body(segments: &[Bytes]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dropped_response_counts_as_a_rejection_unless_its_fetch_is_repeated() {
+        let (tenant, bytes) = (Tenant::named("reader").on_node(1), 1 << 20);
+        let _all: Vec<_> = std::iter::from_fn(|| FETCHES.try_take(tenant, bytes)).collect();
+        let ended = Arc::downgrade(&Arc::new(FETCHES.empty(tenant)));
+        for (reservation, rejections) in [(Weak::new(), 0), (ended, 1)] {
+            assert!(Arrived::new(vec![vec![0; bytes].into()], Some(reservation), tenant).is_err());
+            assert_eq!(FETCHES.usage().rejections, rejections);
+        }
+    }
 
     #[test]
     fn the_length_prefix_is_stripped_wherever_the_segments_are_split() {

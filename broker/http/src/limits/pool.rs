@@ -120,10 +120,15 @@ impl FairPool {
     }
 
     /// Counts and logs a rejection.
-    pub(super) fn reject(&self, shortage: Shortage) -> Shortage {
+    pub(crate) fn reject(&self, shortage: Shortage) -> Shortage {
         self.rejections.fetch_add(1, Relaxed);
         broker_log::warn!(pool = self.name, "an HTTP limit is reached; see docs/http-limits.md");
         shortage
+    }
+
+    /// Whether any request of `tenant`, or of its subdivisions, waits for a share.
+    pub(crate) fn has_queue(&self, tenant: Tenant) -> bool {
+        self.lock().waiters.iter().any(|it| it.tenant.key() == tenant.key() && !it.grant.is_closed())
     }
 
     fn fits(&self, state: &State, tenant: Tenant, amount: usize, held_per_free: usize) -> bool {
@@ -319,6 +324,16 @@ impl fmt::Debug for Share {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_node_that_is_waited_for_has_a_queue() {
+        static POOL: FairPool = FairPool::permits("test", 0);
+        let queues = || [1, 2].map(|node| POOL.has_queue(Tenant::named("a").on_node(node)));
+        let waiting = POOL.take_or_enqueue(Tenant::named("b").on_node(1), 1, HELD_PER_FREE);
+        assert_eq!(queues(), [true, false]);
+        drop(waiting);
+        assert_eq!(queues(), [false, false]);
+    }
 
     #[test]
     fn each_tenant_leaves_a_part_for_the_next() {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use coord::metadata::TopicImage;
 use coord::security::Operation;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use kafka_client::{ClientError, OffsetSpec, RETRY_BACKOFF};
 use protocol::ErrorCode;
 use protocol::client::isolation::READ_COMMITTED;
@@ -21,7 +21,7 @@ use super::cursor::{self, Offsets};
 use crate::access::quota_exceeded;
 use crate::http::{Query, Response};
 use crate::kafka::{self, Fetched, Payload, PayloadError};
-use crate::limits::{self, READERS, Share, Shortage, account};
+use crate::limits::{self, FETCHES, READERS, Share, Shortage, account};
 use crate::schema_store::Decoded;
 
 const DEFAULT_LIMIT: usize = 500;
@@ -46,6 +46,8 @@ pub struct Page {
     bytes: usize,
     /// Whether a partition has more.
     is_behind: bool,
+    /// Whether the last round gave up on a fetch that was queued for [`FETCHES`].
+    was_queued: bool,
     error: Option<Response>,
 }
 
@@ -166,7 +168,8 @@ impl Reader {
             if !self.offsets.is_empty() {
                 self.round(&mut page, fetch_wait).await;
             }
-            let is_unfinished = std::mem::take(&mut page.is_behind) || page.error.is_some();
+            let was_queued = std::mem::take(&mut page.was_queued);
+            let is_unfinished = std::mem::take(&mut page.is_behind) || was_queued || page.error.is_some();
             let left = if is_unfinished { wait.max(UNAVAILABLE_TIMEOUT) } else { wait }
                 .saturating_sub(started.elapsed());
             match page.error.take() {
@@ -174,6 +177,9 @@ impl Reader {
                 _ if !page.records.is_empty() => return Ok(page),
                 Some(error) if left.is_zero() || error.status == 429 => {
                     return if page.skipped == 0 { Err(error) } else { Ok(page) };
+                }
+                None if left.is_zero() && was_queued && page.skipped == 0 => {
+                    return Err(FETCHES.reject(Shortage::Exhausted(FETCHES.name)).into());
                 }
                 None if left.is_zero() => return Ok(page),
                 Some(_) => tokio::time::sleep(RETRY_BACKOFF).await,
@@ -197,19 +203,25 @@ impl Reader {
         let (context, name, mut fetched) = (self.context.clone(), Arc::clone(&self.topic.name), Vec::new());
         let fetches = by_leader.iter().map(|(leader, some)| {
             kafka::fetch(context.operator(), *leader, &name, some, READ_COMMITTED, wait.as_millis() as i32)
+                .map(move |outcome| (leader, outcome))
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();
+        let mut pending: Vec<_> = by_leader.keys().collect();
         let mut next = fetches.next().await;
-        while let Some(outcome) = next {
+        while let Some((leader, outcome)) = next {
+            pending.retain(|other| *other != leader);
             fetched.extend(outcome.map_err(|error| page.fail(error.into())).into_iter().flatten());
             if !wait.is_zero() && fetched.iter().any(|data: &Fetched| !data.batches.is_empty()) {
                 break;
             }
             next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
-                page.fail(match context.proxy.admin.throttles.remaining(&context.caller) {
-                    Some(wait) => Response::error(429, quota_exceeded(wait)),
-                    None => Response::error(503, format!("a leader of topic '{name}' does not respond")),
-                });
+                let is_queued = |leader: &&i32| FETCHES.has_queue(account::tenant().on_node(**leader));
+                match context.proxy.admin.throttles.remaining(&context.caller) {
+                    Some(wait) => page.fail(Response::error(429, quota_exceeded(wait))),
+                    None if pending.iter().all(is_queued) => page.was_queued = true,
+                    None => page
+                        .fail(Response::error(503, format!("a leader of topic '{name}' does not respond"))),
+                }
                 None
             });
         }
