@@ -14,11 +14,11 @@ const ONE: u32 = 1 << 31;
 /// The checksum of a batch stands right before the bytes that it covers.
 const CRC_OFFSET: usize = CRC_START - 4;
 
-/// x^(2^k) modulo the polynomial: as many as a length of 32 bits, in bits, needs.
-const POWERS: [u32; 35] = powers();
+/// Element `[i][d]` is x^(8 n) modulo the polynomial for n = d * 256^i, so each byte of a length takes one lookup.
+static SHIFTS: [[u32; 256]; 4] = shifts();
 
-/// Below this a second look is cheaper than the arithmetic.
-const COMBINE_FROM_BYTES: usize = 16 * 1024;
+/// Below this, reading the payload again is faster than two multiplications.
+const COMBINE_FROM_BYTES: usize = 2048;
 
 /// The CRC-32C of a payload. A batch's own checksum has to be right.
 pub(super) fn of_payload(kind: EntryKind, payload: &[u8]) -> u32 {
@@ -34,43 +34,34 @@ pub(super) fn of_payload(kind: EntryKind, payload: &[u8]) -> u32 {
 
 /// The checksum of a followed by b, from that of a, that of b, and the length of b.
 fn combine(a: u32, b: u32, b_bytes: u32) -> u32 {
-    multiply(power_of_x8(b_bytes), a) ^ b
-}
-
-/// x^(8 n) modulo the polynomial.
-fn power_of_x8(n: u32) -> u32 {
-    let (mut product, mut rest, mut k) = (ONE, n, 3);
-    while rest != 0 {
-        if rest & 1 == 1 {
-            product = multiply(POWERS[k], product);
-        }
-        rest >>= 1;
-        k += 1;
-    }
-    product
+    let digits = b_bytes.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit > 0);
+    digits.fold(a, |shifted, (digit, shifts)| multiply(shifted, shifts[usize::from(digit)])) ^ b
 }
 
 /// The product of two polynomials modulo the polynomial.
 const fn multiply(a: u32, mut b: u32) -> u32 {
-    let (mut product, mut bit) = (0, ONE);
-    while bit != 0 {
-        if a & bit != 0 {
-            product ^= b;
-        }
-        bit >>= 1;
-        b = if b & 1 == 1 { (b >> 1) ^ POLYNOMIAL } else { b >> 1 };
+    let (mut product, mut bit) = (0, u32::BITS);
+    // With masks, because branches on these bits are unpredictable.
+    while bit > 0 {
+        bit -= 1;
+        product ^= b & (a >> bit & 1).wrapping_neg();
+        b = (b >> 1) ^ (POLYNOMIAL & (b & 1).wrapping_neg());
     }
     product
 }
 
-const fn powers() -> [u32; 35] {
-    let mut powers = [ONE >> 1; 35];
-    let mut k = 1;
-    while k < 35 {
-        powers[k] = multiply(powers[k - 1], powers[k - 1]);
-        k += 1;
+const fn shifts() -> [[u32; 256]; 4] {
+    let (mut shifts, mut step, mut i) = ([[ONE; 256]; 4], ONE >> 8, 0);
+    while i < shifts.len() {
+        let mut digit = 1;
+        while digit < 256 {
+            shifts[i][digit] = multiply(shifts[i][digit - 1], step);
+            digit += 1;
+        }
+        step = multiply(shifts[i][255], step);
+        i += 1;
     }
-    powers
+    shifts
 }
 
 #[cfg(test)]
@@ -83,6 +74,11 @@ mod tests {
         fn combining_gives_the_checksum_of_both_together(bytes in proptest::collection::vec(any::<u8>(), 0..5000), cut in any::<prop::sample::Index>()) {
             let (a, b) = bytes.split_at(cut.index(bytes.len() + 1));
             prop_assert_eq!(combine(crc32c::crc32c(a), crc32c::crc32c(b), b.len() as u32), crc32c::crc32c(&bytes));
+        }
+
+        #[test]
+        fn combining_agrees_with_the_library_for_any_length(a: u32, b: u32, bytes in 1..=u32::MAX) {
+            prop_assert_eq!(combine(a, b, bytes), crc32c::crc32c_combine(a, b, bytes as usize));
         }
     }
 
