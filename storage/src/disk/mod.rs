@@ -19,6 +19,7 @@ mod giving_back;
 mod io_threads;
 mod lent;
 mod open;
+mod packer;
 mod pool;
 mod prefault;
 pub mod sim;
@@ -29,6 +30,7 @@ mod write_time;
 
 pub use direct::{DirectDisk, DiskObserver, WriteRing};
 pub use direct_file::DirectFile;
+pub(crate) use packer::Packer;
 pub use pool::{BufferPool, CHUNK_BYTES, FrozenBuf, IoBuf};
 pub use sim::{SimDisk, SimFile};
 pub use sys::{FileSystemSpace, check_writable, file_system_space};

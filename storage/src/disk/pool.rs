@@ -237,6 +237,11 @@ impl IoBuf {
         FrozenBuf { shared: Arc::clone(&self.0.memory), bytes: Bytes::from_owner(self.0) }
     }
 
+    /// Like [`IoBuf::freeze`], for bytes that will not be written to disk.
+    pub fn into_bytes(self) -> Bytes {
+        Bytes::from_owner(self.0)
+    }
+
     /// Takes off the first `len` bytes. Both parts keep all of the memory. The rest stays aligned only if `len` is whole blocks.
     ///
     /// # Panics

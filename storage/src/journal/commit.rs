@@ -7,7 +7,8 @@ use super::{
     format::{self, COMMIT_HEADER_BYTES, CommitHeader, ENTRY_HEADER_BYTES, Identity},
     ring::RingFile,
 };
-use crate::disk::{CHUNK_BYTES, Disk, IoBuf, block_align};
+use crate::disk::{CHUNK_BYTES, Disk, IoBuf, Packer, block_align};
+use bytes::Bytes;
 use std::{ops::RangeInclusive, rc::Rc};
 
 /// A commit that takes entries. Its place on disk is settled, so that what was added can always be written.
@@ -32,6 +33,8 @@ pub(super) struct SealedCommit<F> {
     pub pos: u64,
     pub durability: Durability,
     pub buffer: IoBuf,
+    /// See [`Commit::packed`](super::Commit::packed).
+    pub packed: Option<Bytes>,
     /// In whole blocks.
     pub bytes: usize,
     entries_bytes: u32,
@@ -43,6 +46,10 @@ pub(super) struct SealedCommit<F> {
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
 /// A chunk is used until less than this is left of it.
 const CHUNK_REST_BYTES_MIN: usize = 256 << 10;
+/// A commit up to this size is cached as a copy without its padding, and its buffer is reused at once. Aligned buffers
+/// of their own would touch several times as many new pages.
+const PACKED_COMMIT_BYTES_MAX: usize = 8 << 10;
+const PACK_BYTES: usize = 64 << 10;
 /// A commit buffer has this size before there is any experience.
 const FIRST_BUFFER_BYTES: usize = 16 * 1024;
 
@@ -52,12 +59,13 @@ pub(super) struct CommitBuffers {
     uses_chunks: bool,
     /// What is left of the last chunk.
     rest: Option<IoBuf>,
+    packer: Packer,
     pub sizes: RecentSizes,
 }
 
 impl CommitBuffers {
     pub fn new(uses_chunks: bool) -> Self {
-        Self { uses_chunks, rest: None, sizes: RecentSizes::default() }
+        Self { uses_chunks, rest: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
     }
 
     /// The rest of a chunk, for a commit of at least `bytes`; `None` while commits are small.
@@ -184,9 +192,12 @@ impl<F> OpenCommit<F> {
     pub fn seal<D: Disk<File = F>>(mut self, disk: &D, buffers: &mut CommitBuffers) -> SealedCommit<F> {
         let bytes = block_align(self.used);
         buffers.sizes.note(bytes);
+        let mut packed = None;
         if self.is_in_chunk {
             let used = self.buffer.split_to(bytes);
             buffers.rest = Some(std::mem::replace(&mut self.buffer, used));
+        } else if bytes <= PACKED_COMMIT_BYTES_MAX {
+            packed = Some(buffers.packer.copy(disk, &self.buffer[..self.used], |_| ()).0);
         } else if bytes * 2 <= self.buffer.len() {
             let mut fitting = disk.alloc(bytes);
             fitting[..self.used].copy_from_slice(&self.buffer[..self.used]);
@@ -199,6 +210,7 @@ impl<F> OpenCommit<F> {
             pos: self.pos,
             durability: self.durability,
             buffer: self.buffer,
+            packed,
             bytes,
             entries_bytes: (self.used - COMMIT_HEADER_BYTES) as u32,
             entry_count: self.entry_count,

@@ -140,6 +140,8 @@ pub struct Commit {
     pub position: u32,
     /// Its bytes; `location.range()` of an entry's [`Location`] is the payload. Padding and pool rounding may follow them.
     pub buffer: FrozenBuf,
+    /// For a small commit, a copy to keep instead of `buffer`, with the entries at the same positions.
+    pub packed: Option<bytes::Bytes>,
     /// How much of the buffer is used, in whole blocks.
     pub bytes: usize,
     /// What [`JournalEvent::Done`] will mean for it.

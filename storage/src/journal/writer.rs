@@ -59,6 +59,7 @@ async fn write<D: Disk>(inner: &Rc<Inner<D>>, sealed: SealedCommit<D::File>) -> 
         file_seq: file.seq,
         position: pos as u32,
         buffer: sealed.buffer.freeze(),
+        packed: sealed.packed,
         bytes,
         durability,
     };

@@ -25,8 +25,12 @@ impl<D: Disk> Shared<D> {
     /// A commit is being written. Its bytes are final, so its batches can be read, by replicas and the writers of large batches first of all.
     fn commit_began(&self, commit: &Commit) {
         self.gates.commit_began();
-        let data = commit.buffer.slice(..commit.bytes);
-        self.cache.borrow_mut().freeze(commit.seq.0, data, commit.buffer.capacity());
+        let (data, charged_bytes) = match &commit.packed {
+            // Charging whole blocks limits the number of cached commits.
+            Some(packed) => (packed.clone(), commit.bytes),
+            None => (commit.buffer.slice(..commit.bytes), commit.buffer.capacity()),
+        };
+        self.cache.borrow_mut().freeze(commit.seq.0, data, charged_bytes);
         self.cache.borrow_mut().place(commit.seq.0, commit.file_seq, commit.position);
         self.frozen_commit.set(commit.seq.0);
         self.frozen.notify_all();

@@ -25,7 +25,7 @@
 //! and ordinary writes with a sync of their own instead of O_DSYNC.
 
 use crate::{
-    disk::{Disk, IoBuf},
+    disk::{Disk, Packer},
     error::StorageError,
     store::{
         StoreConfig,
@@ -65,8 +65,7 @@ pub(crate) struct LargeBatchQueue {
     pub gate: ByteGate,
     /// Bounds the logs that are written at once, and so their open files.
     pub writers: ByteGate,
-    pack: RefCell<Option<IoBuf>>,
-    pack_bytes: usize,
+    packer: RefCell<Packer>,
 }
 
 impl LargeBatchQueue {
@@ -77,23 +76,14 @@ impl LargeBatchQueue {
             awaiting_space: Cell::default(),
             gate: ByteGate::new(DURABLE_BYTES_IN_FLIGHT),
             writers: ByteGate::new(config.logs_at_once(WRITERS_MAX)),
-            pack: RefCell::default(),
-            pack_bytes: PACK_BYTES.min(config.cache_bytes / PACKS_PER_CACHE_MIN),
+            packer: RefCell::new(Packer::new(PACK_BYTES.min(config.cache_bytes / PACKS_PER_CACHE_MIN))),
         }
     }
 
     /// Copies a small batch behind the previous one. `patch` edits the copy.
     pub fn pack(&self, disk: &impl Disk, batch: &[u8], patch: impl FnOnce(&mut [u8])) -> BypassedBatch {
-        let mut pack = self.pack.borrow_mut();
-        let full = pack.take_if(|pack| pack.len() < batch.len());
-        let mut copy =
-            pack.get_or_insert_with(|| disk.alloc(self.pack_bytes.max(batch.len()))).split_to(batch.len());
-        copy.copy_from_slice(batch);
-        patch(&mut copy);
-        BypassedBatch::Packed {
-            batch: copy.freeze().slice(..),
-            skipped_bytes: full.map_or(0, |full| full.len()),
-        }
+        let (batch, skipped_bytes) = self.packer.borrow_mut().copy(disk, batch, patch);
+        BypassedBatch::Packed { batch, skipped_bytes }
     }
 
     /// Has the large batches of a log written.

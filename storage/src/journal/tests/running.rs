@@ -25,9 +25,10 @@ fn a_lone_small_entry_is_one_block_on_disk_and_in_memory() {
             append(&journal, &shared, batch_of(partition(0), 1), Durability::Sync, &[8; 200]).expect("room");
         journal.durable(small.commit).await.expect("a healthy disk");
         let commit = shared.borrow().last_commit.clone().expect("a commit");
-        assert_eq!((commit.seq, commit.bytes, commit.buffer.capacity()), (small.commit, 4096, 4096));
+        assert_eq!((commit.seq, commit.bytes), (small.commit, 4096));
         let payload = shared.borrow().appended[1].payload.clone();
         assert_eq!(commit.buffer.slice(small.location.range()), payload);
+        assert_eq!(commit.packed.as_ref().unwrap().slice(small.location.range().start..), payload);
     })
     .expect("promises kept");
 }
