@@ -1,4 +1,4 @@
-//! A shard's disk: its writes and syncs go through the shard's ring, everything else through glommio. Each operation is work in flight for the guard.
+//! A shard's disk: its reads, writes and syncs go through the shard's ring, everything else through glommio. Each operation is work in flight for the guard.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -9,10 +9,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use glommio::io::DmaFile;
-use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, WriteRing};
+use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, FileRing, IoBuf};
 
 use crate::guard::Pulse;
-use crate::reactor::ring::Operation;
 use crate::reactor::turns::{self, Turns, with_glommio};
 
 /// The disk for data below `data_dir`, on this thread's executor; see [`DirectDisk::new`].
@@ -27,7 +26,7 @@ pub async fn open(
     }
     let disk = with_glommio(DirectDisk::new(data_dir, max_free_buffer_bytes)).await?;
     let shard = Rc::new(ShardDisk { turns: turns::current(), pulse: Arc::clone(pulse) });
-    Ok(disk.observed_by(shard.clone()).writing_through(shard))
+    Ok(disk.observed_by(shard.clone()).with_ring(shard))
 }
 
 /// Whether this thread's files go through glommio and the ring. Otherwise they use I/O threads.
@@ -41,7 +40,7 @@ struct ShardDisk {
 }
 
 impl ShardDisk {
-    async fn in_flight(&self, operation: Operation) -> io::Result<usize> {
+    async fn in_flight<T>(&self, operation: impl Future<Output = T>) -> T {
         let _work = self.pulse.begin();
         let outcome = operation.await;
         self.pulse.turn();
@@ -62,7 +61,11 @@ impl DiskObserver for ShardDisk {
     }
 }
 
-impl WriteRing for ShardDisk {
+impl FileRing for ShardDisk {
+    fn read(&self, file: Rc<DmaFile>, pos: u64, buffer: IoBuf) -> LocalBoxFuture<'_, io::Result<IoBuf>> {
+        self.in_flight(self.turns.ring.read(file, pos, buffer)).boxed_local()
+    }
+
     fn write(&self, file: Rc<DmaFile>, pos: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>> {
         self.in_flight(self.turns.ring.write(file, pos, bytes)).boxed_local()
     }

@@ -69,7 +69,7 @@ fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
 
 #[test]
 fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
-    // Hazard: glommio parks with the completion of a read at hand; a recovery that nobody waited for stood still for ever.
+    // Hazard: glommio parks with a completion at hand; a recovery that nobody waited for stood still for ever.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     let pulse: Arc<Pulse> = Arc::default();
@@ -84,7 +84,7 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
             let block = disk.alloc(BLOCK).freeze();
             for at in 0..200 {
                 file.write_at(at * BLOCK as u64, &block, BLOCK).await.expect("written");
-                file.read_at(at * BLOCK as u64, BLOCK).await.expect("read");
+                file.preallocate((at + 2) * BLOCK as u64).await.expect("extended");
             }
             file.close().await.expect("closed");
         }
@@ -92,7 +92,7 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
     executor.expect("an executor").join().expect("an orderly end");
     println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
     assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
-    // 400 reads and writes, and the two around them; the probe's operations are not told of.
+    // 400 writes and extensions, and the two around them; the probe's operations are not told of.
     assert_eq!(pulse.turns(), 402);
 }
 
@@ -290,6 +290,24 @@ fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
         disk.alloc(BLOCK).fill(8);
     });
     assert_eq!(std::fs::read(dir.path().join("file")).expect("there"), [7; BLOCK]);
+}
+
+#[test]
+fn a_read_that_is_dropped_does_not_write_to_a_reused_buffer() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().to_owned();
+    std::fs::write(path.join("file"), [7; BLOCK + 3]).expect("written");
+    let next = on_executor(move || async move {
+        let disk =
+            crate::disk::open(&path, 1 << 20, FileAccess::Direct, &Arc::default()).await.expect("a disk");
+        let file = disk.open(&path.join("file"), OpenMode::READ).await.expect("opened");
+        assert_eq!(file.read_at(1, 2 * BLOCK).await.expect("read")[..], [7; BLOCK + 2]);
+        drop(file.read_at(0, BLOCK).now_or_never());
+        let mut next = disk.alloc(BLOCK);
+        next.fill(8);
+        next
+    });
+    assert_eq!(next[..], [8; BLOCK]);
 }
 
 #[test]

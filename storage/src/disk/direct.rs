@@ -1,4 +1,4 @@
-//! The real disk: direct I/O through glommio's ring or a [`WriteRing`], directory operations on glommio's helper thread. The fallback does all of it
+//! The real disk: direct I/O through glommio's ring or a [`FileRing`], directory operations on glommio's helper thread. The fallback does all of it
 //! on I/O threads (`threaded.rs`).
 //!
 //! What of glommio 0.9 matters here:
@@ -15,7 +15,6 @@ use super::{
     descriptors::open_patiently,
     direct_file::{DirectFile, Handle},
     giving_back::{self, GivingBack},
-    lent::Lender,
     open::{FILE_MODE, Opener, io_error},
     sys,
     threaded::{FileAccess, Threads},
@@ -38,8 +37,10 @@ use std::{
 /// Threads of one [`Disk::survey`].
 const SURVEY_THREADS: usize = 4;
 
-/// A ring that writes and syncs in glommio's place. It keeps the file and the bytes until the kernel has done with them, also if the future is dropped.
-pub trait WriteRing: fmt::Debug {
+/// A ring that reads, writes and syncs in glommio's place. It keeps the file and the bytes until the kernel has done with them, also if the future is dropped.
+pub trait FileRing: fmt::Debug {
+    /// Reads into `buffer`, and returns the part that was filled.
+    fn read(&self, file: Rc<DmaFile>, pos: u64, buffer: IoBuf) -> LocalBoxFuture<'_, io::Result<IoBuf>>;
     /// Writes at a position; how many bytes were written.
     fn write(&self, file: Rc<DmaFile>, pos: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>>;
     /// fdatasync(2).
@@ -83,9 +84,8 @@ pub struct DirectDisk {
     pool: BufferPool,
     backend: Backend,
     giving_back: Rc<OnceCell<GivingBack>>,
-    pub(super) lender: Rc<Lender>,
     pub(super) observed: Observed,
-    pub(super) ring: Option<Rc<dyn WriteRing>>,
+    pub(super) ring: Option<Rc<dyn FileRing>>,
     pub(super) write_time: Rc<WriteTime>,
 }
 
@@ -111,9 +111,9 @@ impl DirectDisk {
         max_free_buffer_bytes: usize,
         access: FileAccess,
     ) -> DiskResult<Self> {
-        let threads = Threads::start(access, max_free_buffer_bytes / 2)
+        let threads = Threads::start(access)
             .map_err(|source| DiskError::new("start I/O threads for", data_dir, source))?;
-        let disk = Self::with(Backend::Threads(Rc::new(threads)), max_free_buffer_bytes / 2);
+        let disk = Self::with(Backend::Threads(Rc::new(threads)), max_free_buffer_bytes);
         if access == FileAccess::Buffered {
             disk.sync_all(data_dir).await?;
         }
@@ -125,7 +125,6 @@ impl DirectDisk {
             pool: BufferPool::new(max_free_buffer_bytes),
             backend,
             giving_back: Rc::default(),
-            lender: Rc::default(),
             observed: Observed::default(),
             ring: None,
             write_time: Rc::default(),
@@ -158,8 +157,8 @@ impl DirectDisk {
         Self { observed: Observed(Some(observer)), ..self }
     }
 
-    /// The same disk, whose files are written and synced through `ring`.
-    pub fn writing_through(self, ring: Rc<dyn WriteRing>) -> Self {
+    /// The same disk, whose files are read, written and synced through `ring`.
+    pub fn with_ring(self, ring: Rc<dyn FileRing>) -> Self {
         Self { ring: Some(ring), ..self }
     }
 
@@ -398,8 +397,6 @@ impl Disk for DirectDisk {
     }
 
     async fn free_space(&self, path: &Path) -> DiskResult<u64> {
-        // This is called once in a while, reads perhaps not any more.
-        self.lender.collect();
         let space = self.blocking("stat the file system of", path, sys::file_system_space).await?;
         // ramfs and some FUSE file systems report no size.
         Ok(if space.total_bytes == 0 { u64::MAX } else { space.available_bytes })

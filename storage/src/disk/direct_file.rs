@@ -13,10 +13,6 @@ use std::{
     rc::Rc,
 };
 
-/// A read of at least so much is handed out as it is; a smaller one is copied, so that it does not keep whole blocks and glommio's few registered
-/// buffers.
-const LENT_READ_BYTES_MIN: usize = 64 << 10;
-
 /// An open file of [`DirectDisk`].
 #[derive(Clone, Debug)]
 pub struct DirectFile {
@@ -86,36 +82,22 @@ impl DiskFile for DirectFile {
         let start = pos - pos % BLOCK as u64;
         let skip = (pos - start) as usize;
         let aligned = (skip + len).next_multiple_of(BLOCK);
-        let wanted = |read: usize| skip.min(read)..read.min(skip + len);
-        let copy = |bytes: &[u8]| match bytes.len() {
-            0 => Bytes::new(),
-            len => {
-                let mut buffer = self.disk.alloc(len);
-                buffer[..len].copy_from_slice(bytes);
-                buffer.freeze().slice(..len)
-            }
-        };
-        match &self.handle {
-            Handle::Dma(file) => {
+        let mut buffer = self.disk.alloc(aligned).split_to(aligned);
+        let filled = match (&self.handle, &self.disk.ring) {
+            (Handle::Threaded(file), _) => file.read_at(start, buffer).await,
+            (Handle::Dma(file), Some(ring)) => ring.read(Rc::clone(file), start, buffer).await,
+            (Handle::Dma(file), None) => {
                 let _operation = self.disk.observed.begin();
-                let read = file
-                    .read_at_aligned(start, aligned)
-                    .await
-                    .map_err(io_error)
-                    .map_err(self.fail("read"))?;
-                let range = wanted(read.len());
-                Ok(if range.len() < LENT_READ_BYTES_MIN {
-                    copy(&read[range])
-                } else {
-                    self.disk.lender.lend(read, range)
+                file.read_at_aligned(start, aligned).await.map_err(io_error).map(|read| {
+                    buffer[..read.len()].copy_from_slice(&read);
+                    buffer.split_to(read.len())
                 })
             }
-            Handle::Threaded(file) => {
-                let read = file.read_at(start, aligned).await.map_err(self.fail("read"))?;
-                let range = wanted(read.len());
-                Ok(if range.len() < LENT_READ_BYTES_MIN { copy(&read[range]) } else { read.slice(range) })
-            }
-        }
+        };
+        let filled = filled.map_err(self.fail("read"))?.into_bytes();
+        let wanted = filled.slice(skip.min(filled.len())..filled.len().min(skip + len));
+        // A short result must not keep a large buffer.
+        Ok(if wanted.len() < aligned / 2 { Bytes::copy_from_slice(&wanted) } else { wanted })
     }
 
     async fn sync_data(&self) -> DiskResult<()> {

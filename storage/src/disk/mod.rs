@@ -17,7 +17,6 @@ mod direct_file;
 #[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
 mod giving_back;
 mod io_threads;
-mod lent;
 mod open;
 mod packer;
 mod pool;
@@ -28,7 +27,7 @@ mod threaded;
 #[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
 mod write_time;
 
-pub use direct::{DirectDisk, DiskObserver, WriteRing};
+pub use direct::{DirectDisk, DiskObserver, FileRing};
 pub use direct_file::DirectFile;
 pub(crate) use packer::Packer;
 pub use pool::{BufferPool, CHUNK_BYTES, FrozenBuf, IoBuf};

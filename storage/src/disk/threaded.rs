@@ -5,7 +5,8 @@
 //! which marks them clean.
 
 use super::{
-    BLOCK, BufferPool, OpenMode, descriptors::open_patiently, io_threads::IoThreads, open::FILE_MODE, sys,
+    BLOCK, BufferPool, IoBuf, OpenMode, descriptors::open_patiently, io_threads::IoThreads, open::FILE_MODE,
+    sys,
 };
 use bytes::Bytes;
 use std::{
@@ -67,20 +68,12 @@ pub(super) struct Threads {
     commits: IoThreads,
     background: IoThreads,
     access: FileAccess,
-    /// Apart from the disk's pool, whose used bytes count against the cache.
-    read_buffers: BufferPool,
 }
 
 impl Threads {
-    pub fn start(access: FileAccess, max_free_buffer_bytes: usize) -> io::Result<Self> {
+    pub fn start(access: FileAccess) -> io::Result<Self> {
         let [ordered, commits, background] = [1, THREADS_MAX, THREADS_MAX].map(IoThreads::start);
-        Ok(Self {
-            ordered: ordered?,
-            commits: commits?,
-            background: background?,
-            access,
-            read_buffers: BufferPool::new(max_free_buffer_bytes),
-        })
+        Ok(Self { ordered: ordered?, commits: commits?, background: background?, access })
     }
 
     pub async fn open(self: &Rc<Self>, path: &Path, mode: OpenMode) -> io::Result<ThreadedFile> {
@@ -130,9 +123,9 @@ impl ThreadedFile {
         .await
     }
 
-    /// Reads up to `len` bytes. `pos` and `len` are block-aligned.
-    pub async fn read_at(&self, pos: u64, len: usize) -> io::Result<Bytes> {
-        let mut buffer = self.threads.read_buffers.alloc(len);
+    /// Reads whole blocks into `buffer`, and returns the part that was filled.
+    pub async fn read_at(&self, pos: u64, mut buffer: IoBuf) -> io::Result<IoBuf> {
+        let len = buffer.len();
         self.run(move |file| {
             let mut filled = 0;
             while filled < len {
@@ -143,7 +136,7 @@ impl ThreadedFile {
                     break;
                 }
             }
-            Ok(buffer.freeze().slice(..filled))
+            Ok(buffer.split_to(filled))
         })
         .await
     }

@@ -268,11 +268,6 @@ impl<D: Disk> Retained<D> {
         self.open_files.borrow_mut().clear();
     }
 
-    /// The memory of blocks that readers share.
-    pub fn cached_bytes(&self) -> usize {
-        self.blocks.borrow().bytes()
-    }
-
     /// Whether consumers or replicas have read spans recently.
     pub fn has_readers(&self) -> bool {
         self.blocks.borrow().has_readers()

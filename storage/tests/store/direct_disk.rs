@@ -18,7 +18,8 @@ use std::{
 use storage::{
     LeaderEpoch, Offset, PartitionId, TopicIdPartition,
     disk::{
-        BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, FileAccess, NameStep, OpenMode, WriteRing, zero_fill,
+        BLOCK, DirectDisk, Disk, DiskFile, DiskObserver, FileAccess, FileRing, IoBuf, NameStep, OpenMode,
+        zero_fill,
     },
     journal::{CommitSeq, Durability, EntryHeader, EntryKind, Journal, JournalConfig, JournalEvent},
     record_log::RecordLog,
@@ -417,7 +418,11 @@ fn an_abandoned_open_leaks_no_descriptor() {
 #[derive(Debug)]
 struct AlmostFull;
 
-impl WriteRing for AlmostFull {
+impl FileRing for AlmostFull {
+    fn read(&self, _: Rc<DmaFile>, _: u64, _: IoBuf) -> LocalBoxFuture<'_, io::Result<IoBuf>> {
+        unreachable!("the test only writes")
+    }
+
     fn write(&self, _: Rc<DmaFile>, _: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>> {
         Box::pin(async move { Ok(bytes.len().min(BLOCK)) })
     }
@@ -430,7 +435,7 @@ impl WriteRing for AlmostFull {
 #[test]
 fn a_short_write_means_that_the_disk_is_full() {
     on_glommio(|disk, dir| async move {
-        let disk = disk.writing_through(Rc::new(AlmostFull));
+        let disk = disk.with_ring(Rc::new(AlmostFull));
         let file = disk.open(&dir.join("segment"), OpenMode::CREATE_NEW).await.expect("created");
         let error = file.write_at(0, &disk.alloc(2 * BLOCK).freeze(), 2 * BLOCK).await.expect_err("short");
         assert!(error.is_out_of_space(), "{error}");

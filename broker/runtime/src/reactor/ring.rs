@@ -1,4 +1,4 @@
-//! A shard's own io_uring, for sockets and for writes: all that a turn has asked for enters the kernel together, in the call that also waits.
+//! A shard's own io_uring, for sockets and file I/O: all that a turn has asked for enters the kernel together, in the call that also waits.
 //!
 //! An operation has a slot from its beginning until the kernel has ended it and its owner has taken note or gone. The slot keeps alive what the kernel uses.
 //!
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use slab::Slab;
+use storage::disk::IoBuf;
 
 use super::epoll::Epoll;
 
@@ -41,7 +42,14 @@ enum Driver {
 struct Slot {
     state: State,
     /// The file and the bytes of an operation on a file.
-    in_use: Option<(Rc<dyn Any>, Bytes)>,
+    in_use: Option<(Rc<dyn Any>, Buffer)>,
+}
+
+/// The memory that the kernel uses for a file operation.
+enum Buffer {
+    None,
+    Source { _bytes: Bytes },
+    Target(IoBuf),
 }
 
 enum State {
@@ -51,7 +59,7 @@ enum State {
     Abandoned,
 }
 
-/// Something that the kernel does; its result can be asked for again. If it is dropped, a wait for a socket is called off, and a write or a sync goes on to its end.
+/// Something that the kernel does; its result can be asked for again. If it is dropped, a wait for a socket is called off, and a file operation goes on to its end.
 pub(crate) struct Operation {
     ring: Rc<Ring>,
     slot: usize,
@@ -105,6 +113,22 @@ impl Ring {
         Operation { ring: Rc::clone(self), slot, descriptor }
     }
 
+    /// Reads at a position, and returns the part of `buffer` that was filled.
+    pub async fn read(
+        self: &Rc<Self>,
+        file: Rc<impl AsRawFd + 'static>,
+        position: u64,
+        mut buffer: IoBuf,
+    ) -> io::Result<IoBuf> {
+        let length = u32::try_from(buffer.len()).unwrap_or(u32::MAX);
+        let read = opcode::Read::new(Fd(file.as_raw_fd()), buffer.as_mut_ptr(), length).offset(position);
+        let mut operation = self.begin(file.as_raw_fd(), read.build(), Some((file, Buffer::Target(buffer))));
+        let filled = (&mut operation).await?;
+        let in_use = self.slots.borrow_mut()[operation.slot].in_use.take();
+        let Some((_, Buffer::Target(mut buffer))) = in_use else { unreachable!("a read has a target") };
+        Ok(buffer.split_to(filled))
+    }
+
     /// Writes at a position, and ends with the number of bytes written.
     pub fn write(
         self: &Rc<Self>,
@@ -114,20 +138,20 @@ impl Ring {
     ) -> Operation {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let write = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), length).offset(position);
-        self.begin(file.as_raw_fd(), write.build(), Some((file, bytes)))
+        self.begin(file.as_raw_fd(), write.build(), Some((file, Buffer::Source { _bytes: bytes })))
     }
 
     /// fdatasync(2).
     pub fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
         let sync = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC);
-        self.begin(file.as_raw_fd(), sync.build(), Some((file, Bytes::new())))
+        self.begin(file.as_raw_fd(), sync.build(), Some((file, Buffer::None)))
     }
 
     fn begin(
         self: &Rc<Self>,
         descriptor: RawFd,
         entry: squeue::Entry,
-        in_use: Option<(Rc<dyn Any>, Bytes)>,
+        in_use: Option<(Rc<dyn Any>, Buffer)>,
     ) -> Operation {
         assert!(self.is_io_uring(), "without io_uring, files use I/O threads");
         let slot = self.slots.borrow_mut().insert(Slot { state: State::Awaited(None), in_use });
@@ -213,7 +237,7 @@ fn has_more(gathered: usize, is_flagged: bool) -> bool {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        // After a panic the kernel may still read from there.
+        // After a panic the kernel may still use these buffers.
         self.slots.get_mut().drain().for_each(|slot| std::mem::forget(slot.in_use));
     }
 }

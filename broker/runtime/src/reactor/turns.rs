@@ -1,7 +1,7 @@
 //! The turns of a shard: run the tasks that are ready, then enter the kernel once.
 //!
 //! Each time that glommio's own loop sleeps and wakes, it enters the kernel about ten times, sets two timers and interrupts the process's other cores
-//! (membarrier). So all of a shard's tasks run within one task of glommio's, which sleeps in [`Ring`]. glommio opens, reads and closes files, and has the
+//! (membarrier). So all of a shard's tasks run within one task of glommio's, which sleeps in [`Ring`]. glommio opens, resizes and closes files, and has the
 //! thread for what blocks. While such an operation is in progress ([`with_glommio`]) the shard sleeps in glommio, and the ring wakes it by an eventfd.
 //!
 //! On epoll, the same loop runs without glommio.
