@@ -18,7 +18,6 @@ use super::{
     open::{FILE_MODE, Opener, io_error},
     sys,
     threaded::{FileAccess, Threads},
-    write_time::WriteTime,
 };
 use crate::error::{DiskError, DiskOperation};
 use bytes::Bytes;
@@ -31,7 +30,7 @@ use std::{
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     rc::Rc,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 /// Threads of one [`Disk::survey`].
@@ -86,7 +85,7 @@ pub struct DirectDisk {
     giving_back: Rc<OnceCell<GivingBack>>,
     pub(super) observed: Observed,
     pub(super) ring: Option<Rc<dyn FileRing>>,
-    pub(super) write_time: Rc<WriteTime>,
+    created: Instant,
 }
 
 #[derive(Clone, Debug)]
@@ -127,7 +126,7 @@ impl DirectDisk {
             giving_back: Rc::default(),
             observed: Observed::default(),
             ring: None,
-            write_time: Rc::default(),
+            created: Instant::now(),
         }
     }
 
@@ -402,8 +401,8 @@ impl Disk for DirectDisk {
         Ok(if space.total_bytes == 0 { u64::MAX } else { space.available_bytes })
     }
 
-    fn write_time(&self) -> Duration {
-        self.write_time.total()
+    fn elapsed(&self) -> Duration {
+        self.created.elapsed()
     }
 
     fn used_buffer_bytes(&self) -> usize {

@@ -56,7 +56,6 @@ impl DiskFile for DirectFile {
             pos.is_multiple_of(BLOCK as u64) && len.is_multiple_of(BLOCK),
             "unaligned write of {len} at {pos}"
         );
-        let _in_flight = self.disk.write_time.begin();
         let written = match (&self.handle, &self.disk.ring) {
             (Handle::Threaded(file), _) => file.write_at(pos, buf.slice(..len)).await,
             (Handle::Dma(file), Some(ring)) => ring.write(Rc::clone(file), pos, buf.slice(..len)).await,
@@ -101,7 +100,6 @@ impl DiskFile for DirectFile {
     }
 
     async fn sync_data(&self) -> DiskResult<()> {
-        let _in_flight = self.disk.write_time.begin();
         let synced = match (&self.handle, &self.disk.ring) {
             (Handle::Threaded(file), _) => file.sync_data().await,
             (Handle::Dma(file), Some(ring)) => ring.sync_data(Rc::clone(file)).await,

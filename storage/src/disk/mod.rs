@@ -12,6 +12,7 @@
 
 #[expect(clippy::disallowed_methods, reason = "the clock and the helper threads of the real disk")]
 mod descriptors;
+#[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
 mod direct;
 mod direct_file;
 #[expect(clippy::disallowed_methods, reason = "a thread of the real disk")]
@@ -24,8 +25,6 @@ mod prefault;
 pub mod sim;
 mod sys;
 mod threaded;
-#[expect(clippy::disallowed_methods, reason = "the clock of the real disk")]
-mod write_time;
 
 pub use direct::{DirectDisk, DiskObserver, FileRing};
 pub use direct_file::DirectFile;
@@ -168,8 +167,8 @@ pub trait Disk: Clone + 'static {
     async fn sync_all(&self, dir: &Path) -> DiskResult<()>;
     /// Bytes that an unprivileged writer can still use on the file system of `path`.
     async fn free_space(&self, path: &Path) -> DiskResult<u64>;
-    /// The total time during which at least one write or sync of a file was in flight.
-    fn write_time(&self) -> Duration;
+    /// A monotonic clock for measuring the latency of operations.
+    fn elapsed(&self) -> Duration;
 
     /// Bytes of buffers from [`Disk::alloc`] that are still referenced. 0 if the disk does not count them.
     fn used_buffer_bytes(&self) -> usize {

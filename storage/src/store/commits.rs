@@ -24,7 +24,7 @@ impl<D: Disk> Shared<D> {
 
     /// A commit is being written. Its bytes are final, so its batches can be read, by replicas and the writers of large batches first of all.
     fn commit_began(&self, commit: &Commit) {
-        self.gates.commit_began();
+        self.gates.commit_began(self.disk.elapsed());
         let (data, charged_bytes) = match &commit.packed {
             // Charging whole blocks limits the number of cached commits.
             Some(packed) => (packed.clone(), commit.bytes),
@@ -41,7 +41,7 @@ impl<D: Disk> Shared<D> {
     /// (`Journal::durable`), producers among them.
     fn commit_is_durable(&self, commit: CommitSeq) {
         // 1. The disk has time for cold reads.
-        self.gates.commit_ended();
+        self.gates.commit_ended(self.disk.elapsed());
         self.observe(CommitEvent::Done);
 
         // 2. The durable ends of the logs move, and the high watermarks of those with one replica: fetches that wait for that wake.

@@ -3,15 +3,12 @@
 //! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of journal space or
 //! closes, so a stalled shard cannot stop the others.
 
-use super::reservations::VolumeReservations;
+use super::{io_window::WINDOW_BYTES_MIN, reservations::VolumeReservations};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 use tokio::sync::Semaphore;
-
-/// Background reads, and background writes, that one shard may have in flight while commits are frequent. Bytes.
-pub(super) const BYTES_BESIDE_COMMITS: usize = 256 << 10;
 
 /// The limits of one disk.
 #[derive(Debug)]
@@ -21,7 +18,9 @@ pub struct Device {
     /// What all shards have yet to write to segments, as of their last measurement of the free space.
     unflushed_bytes: AtomicU64,
     pub(super) reservations: Arc<VolumeReservations>,
-    /// One permit per byte.
+    /// Whether the operator has set the limit, so that the shards' windows do not grow.
+    pub(super) is_fixed: bool,
+    /// One permit per byte, or proportionally fewer for a shard whose window has grown.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
     /// One permit per flusher round that syncs many logs.
@@ -33,12 +32,13 @@ impl Device {
     /// need deeper queues.
     pub fn new(shards: usize, limit_bytes: Option<usize>) -> Self {
         let bytes = limit_bytes
-            .unwrap_or(BYTES_BESIDE_COMMITS * shards.isqrt())
-            .clamp(BYTES_BESIDE_COMMITS, Semaphore::MAX_PERMITS);
+            .unwrap_or(WINDOW_BYTES_MIN * shards.isqrt())
+            .clamp(WINDOW_BYTES_MIN, Semaphore::MAX_PERMITS);
         Device {
             committing_shards: AtomicUsize::new(0),
             unflushed_bytes: AtomicU64::new(0),
             reservations: Arc::default(),
+            is_fixed: limit_bytes.is_some(),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),

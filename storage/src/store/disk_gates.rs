@@ -7,26 +7,22 @@
 
 use crate::{
     store::{
-        device::{BYTES_BESIDE_COMMITS, Device},
-        read_ahead::PIECE_BYTES_MAX,
+        device::Device,
+        io_window::{IoWindow, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
     },
     wake::{ByteGate, ByteGateGuard, Notify},
 };
 use futures::future::{Either, select};
-use std::{cell::Cell, pin::pin, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Bytes of reads under way at once: enough to keep a disk busy.
-const READ_BYTES: usize = 4 << 20;
-/// The same while a commit is under way, which consists of up to three operations in turn, each behind the reads: 4 MiB made a commit wait for 10 ms,
-/// 1 MiB for 3, and one piece for 1.5, without loss for the reads as long as that is small. Also between commits that follow each other closely: the next
-/// one would be behind all that was let in meanwhile.
-const READ_BYTES_BESIDE_COMMITS: usize = PIECE_BYTES_MAX;
-/// Bytes of segment writes under way at once.
+/// Segment writes in flight, at most.
 const WRITE_BYTES: usize = 3 << 20;
-/// The same while commits follow each other closely and there is room for what they bring meanwhile: with 3 MiB, the 64 MiB of a round made a tenth of all commits
-/// wait for 2 to 4 ms.
-const WRITE_BYTES_BESIDE_COMMITS: usize = BYTES_BESIDE_COMMITS;
 /// So many commits in about a second follow each other closely.
 const MANY_COMMITS: u32 = 20;
 /// After so many ticks without a permit of the [`Device`], an operation proceeds without one.
@@ -37,6 +33,9 @@ const DEVICE_TIMEOUT_TICKS: u64 = 2;
 pub(crate) struct DiskGates {
     reads: ByteGate,
     writes: ByteGate,
+    /// The limit of each of them while commits are frequent.
+    window: RefCell<IoWindow>,
+    commit_began: Cell<Duration>,
     commits_lately: CommitsLately,
     device: Option<Arc<Device>>,
     /// Whether the device counts this shard as committing.
@@ -64,8 +63,10 @@ impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
 impl DiskGates {
     pub fn new(device: Option<Arc<Device>>) -> Self {
         Self {
-            reads: ByteGate::new(READ_BYTES),
+            reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES),
+            window: RefCell::default(),
+            commit_began: Cell::default(),
             commits_lately: CommitsLately::default(),
             device,
             is_counted: Cell::default(),
@@ -76,11 +77,15 @@ impl DiskGates {
         }
     }
 
+    fn window_bytes(&self) -> usize {
+        self.window.borrow().bytes()
+    }
+
     /// Waits until `bytes` may be read from a segment.
     pub async fn read(&self, bytes: usize) -> IoPermit<'_> {
         // Equal queues give the shards equal shares of the device.
         if self.busy_device().is_some() {
-            self.reads.set_limit(READ_BYTES_BESIDE_COMMITS);
+            self.reads.set_limit(self.window_bytes());
         }
         let shard = self.reads.enter(bytes).await;
         IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
@@ -107,7 +112,8 @@ impl DiskGates {
         let (device, deadline) = (self.busy_device()?, self.ticks.get() + DEVICE_TIMEOUT_TICKS);
         let urgent =
             self.changed.wait_until(|| is_urgent() || self.is_closed.get() || self.ticks.get() >= deadline);
-        acquire_unless(limit(device), bytes.min(BYTES_BESIDE_COMMITS) as u32, urgent).await
+        let permits = bytes.div_ceil(self.window_bytes() / WINDOW_BYTES_MIN).min(WINDOW_BYTES_MIN);
+        acquire_unless(limit(device), permits as u32, urgent).await
     }
 
     /// The shared disk, while any of its shards commits frequently.
@@ -131,14 +137,20 @@ impl DiskGates {
     }
 
     /// The journal has begun to write a commit.
-    pub fn commit_began(&self) {
+    pub fn commit_began(&self, now: Duration) {
+        self.commit_began.set(now);
         self.commits_lately.note();
         self.report_commits();
-        self.reads.set_limit(READ_BYTES_BESIDE_COMMITS);
+        self.reads.set_limit(self.window_bytes());
     }
 
     /// A commit is done.
-    pub fn commit_ended(&self) {
+    pub fn commit_ended(&self, now: Duration) {
+        if !self.device.as_ref().is_some_and(|device| device.is_fixed) {
+            // Under pressure, writes ignore the window, and would make a high latency the baseline.
+            let has_queue = !self.is_pressed.get() && (self.reads.has_queue() || self.writes.has_queue());
+            self.window.borrow_mut().note_commit(now.saturating_sub(self.commit_began.get()), has_queue);
+        }
         self.widen_reads();
     }
 
@@ -150,13 +162,17 @@ impl DiskGates {
     /// Unless the next commit is to be expected soon.
     fn widen_reads(&self) {
         if !self.expects_commit() {
-            self.reads.set_limit(READ_BYTES);
+            self.reads.set_limit(WINDOW_BYTES_MAX);
         }
     }
 
     /// To be called about every second.
     pub fn tick(&self, is_pressed: bool) {
         self.commits_lately.tick();
+        if !self.commits_lately.are_many() {
+            // Without commits of its own, a shard would not notice that it delays those of others.
+            self.window.take();
+        }
         self.report_commits();
         self.ticks.update(|ticks| ticks + 1);
         self.changed.notify_all();
@@ -168,7 +184,7 @@ impl DiskGates {
     pub fn limit_writes(&self, is_pressed: bool) -> usize {
         self.is_pressed.set(is_pressed);
         let is_gentle = self.expects_commit() && !is_pressed;
-        let limit = if is_gentle { WRITE_BYTES_BESIDE_COMMITS } else { WRITE_BYTES };
+        let limit = if is_gentle { self.window_bytes().min(WRITE_BYTES) } else { WRITE_BYTES };
         self.writes.set_limit(limit);
         limit
     }
@@ -218,7 +234,7 @@ mod tests {
     fn shards() -> [DiskGates; 3] {
         let device = Arc::new(Device::new(3, None));
         let shards = [(); 3].map(|()| DiskGates::new(Some(device.clone())));
-        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began());
+        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began(Duration::ZERO));
         shards
     }
 
@@ -226,7 +242,7 @@ mod tests {
     fn the_commits_of_one_shard_limit_the_reads_of_all_until_they_stop() {
         let [committing, one, other] = shards();
         let first = one.read(4 << 20).now_or_never().expect("a read above the limit runs alone");
-        let mut second = pin!(other.read(BYTES_BESIDE_COMMITS));
+        let mut second = pin!(other.read(WINDOW_BYTES_MIN));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
         let _second = second.now_or_never().expect("it is its turn");
@@ -236,10 +252,30 @@ mod tests {
     }
 
     #[test]
+    fn reads_that_do_not_delay_commits_get_a_larger_window_unless_the_limit_is_set() {
+        for limit_bytes in [None, Some(WINDOW_BYTES_MIN)] {
+            let gates = DiskGates::new(Some(Arc::new(Device::new(2, limit_bytes))));
+            let commit = |_| {
+                gates.commit_began(Duration::ZERO);
+                gates.commit_ended(Duration::from_millis(1));
+            };
+            let read = || gates.read(WINDOW_BYTES_MIN);
+            (0..MANY_COMMITS).for_each(commit);
+            let mut reads = [read(), read()].map(Box::pin);
+            let permits = reads.each_mut().map(FutureExt::now_or_never);
+            assert_eq!(permits.each_ref().map(Option::is_some), [true, false]);
+            (0..2 * MANY_COMMITS).for_each(commit);
+            drop((permits, reads));
+            let permits = [read(), read()].map(FutureExt::now_or_never);
+            assert_eq!(permits.each_ref().map(Option::is_some), [true, limit_bytes.is_none()]);
+        }
+    }
+
+    #[test]
     fn a_shard_without_commits_gets_no_larger_share_of_the_reads() {
         let [committing, idle, _] = shards();
-        let first = idle.read(BYTES_BESIDE_COMMITS).now_or_never().expect("the disk is idle");
-        let mut waiting = [&idle, &committing].map(|gates| Box::pin(gates.read(BYTES_BESIDE_COMMITS)));
+        let first = idle.read(WINDOW_BYTES_MIN).now_or_never().expect("the disk is idle");
+        let mut waiting = [&idle, &committing].map(|gates| Box::pin(gates.read(WINDOW_BYTES_MIN)));
         assert!(waiting.iter_mut().all(|read| read.now_or_never().is_none()));
         drop(first);
         assert_eq!(waiting.each_mut().map(|read| read.now_or_never().is_some()), [false, true]);
@@ -254,7 +290,7 @@ mod tests {
         ];
         for escape in escapes {
             let [_committing, stalled, other] = shards();
-            let _kept = stalled.write(BYTES_BESIDE_COMMITS).now_or_never().expect("the disk is idle");
+            let _kept = stalled.write(WINDOW_BYTES_MIN).now_or_never().expect("the disk is idle");
             let mut waiting = pin!(other.write(1));
             assert!(waiting.as_mut().now_or_never().is_none());
             escape(&other);
@@ -280,8 +316,8 @@ mod tests {
     fn segments_are_written_gently_beside_many_commits_as_long_as_there_is_room() {
         let gates = DiskGates::new(None);
         assert_eq!(gates.limit_writes(false), WRITE_BYTES);
-        (0..MANY_COMMITS).for_each(|_| gates.commit_began());
-        assert_eq!(gates.limit_writes(false), WRITE_BYTES_BESIDE_COMMITS);
+        (0..MANY_COMMITS).for_each(|_| gates.commit_began(Duration::ZERO));
+        assert_eq!(gates.limit_writes(false), WINDOW_BYTES_MIN);
         assert_eq!(gates.limit_writes(true), WRITE_BYTES);
         (0..2).for_each(|_| gates.tick(false));
         assert_eq!(gates.limit_writes(false), WRITE_BYTES);

@@ -42,6 +42,7 @@ pub(crate) mod disk_gates;
 mod drain;
 pub(crate) mod flusher;
 mod format;
+mod io_window;
 mod journal_summary;
 pub(crate) mod large_batches;
 pub(crate) mod layout;

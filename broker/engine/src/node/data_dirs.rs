@@ -85,7 +85,8 @@ impl DataDirs {
         let mut devices = vec![None; self.ids.count()];
         for positions in file_systems.into_values() {
             let sharing: usize = positions.iter().map(|position| self.ids.shards_at(*position, shards)).sum();
-            let device = (sharing > 1).then(|| Arc::new(Device::new(sharing, limit_bytes)));
+            let device =
+                (sharing > 1 || limit_bytes.is_some()).then(|| Arc::new(Device::new(sharing, limit_bytes)));
             positions.into_iter().for_each(|position| devices[position].clone_from(&device));
         }
         devices

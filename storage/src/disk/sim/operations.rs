@@ -235,7 +235,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn write_time(&self) -> std::time::Duration {
+    fn elapsed(&self) -> std::time::Duration {
         std::time::Duration::from_micros(self.operations())
     }
 
