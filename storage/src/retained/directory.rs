@@ -11,7 +11,7 @@ use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
-use super::format::{self, DIRECTORY, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone};
 use super::table::{FileNumber, Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode};
@@ -113,7 +113,7 @@ impl<D: Disk> Retained<D> {
                     "a retained journal file {}; segments that need it are damaged; see docs/retained-files.md",
                     match (has_returned, has_tombstones) {
                         (true, _) => "was missing or unusable at an earlier start",
-                        (false, true) => "has lost its index",
+                        (false, true) => "has lost its index, or belongs to another shard or an earlier number of cores",
                         (false, false) => "has lost its tombstones",
                     }
                 );
@@ -209,7 +209,7 @@ impl<D: Disk> Retained<D> {
         };
         match read.await {
             Err(error) if error.is_not_found() || error.is_unreadable() => Ok(None),
-            index => Ok(format::parse_index(file, &index?)),
+            index => Ok(format::parse_index(&self.name(), file, &index?)),
         }
     }
 
@@ -281,7 +281,7 @@ impl<D: Disk> Retained<D> {
     ) -> Result<PreparedFile, StorageError> {
         // The journal's sequence keeps numbers unique after all files have been drained.
         self.last_file.update(|last| journal_file.seq.0.max(last + 1));
-        let (file, index) = (self.last_file.get(), format::encode_index(spans));
+        let (file, index) = (self.last_file.get(), format::encode_index(&self.name(), spans));
         self.disk.create_dir_all(&self.directory).await?;
         self.disk.create_dir_all(&FileKind::Index.directory(&self.shard_dir)).await?;
         // A rewrite needs free space, which a truncation may not have.
@@ -295,7 +295,10 @@ impl<D: Disk> Retained<D> {
             self.remove_index(file).await?;
             return Err(error.into());
         }
-        Ok(PreparedFile { file, spans: format::parse_index(file, &index).expect("it was just encoded") })
+        Ok(PreparedFile {
+            file,
+            spans: format::parse_index(&self.name(), file, &index).expect("it was just encoded"),
+        })
     }
 
     /// Makes the file durable, and adds its spans. An error is fatal: the next start may find them.
@@ -428,12 +431,7 @@ impl<D: Disk> Retained<D> {
 
     /// Identifies the shard and its generation among the files that are [kept](Self::keep).
     pub fn name(&self) -> String {
-        let parts: Vec<_> = self.directory.iter().rev().take(3).map(|part| part.to_string_lossy()).collect();
-        [DIRECTORY]
-            .into_iter()
-            .chain(parts[1..].iter().rev().map(|part| &**part))
-            .collect::<Vec<_>>()
-            .join(".")
+        format::owner_name(&self.shard_dir)
     }
 
     pub(super) async fn open(&self, file: FileNumber, kind: FileKind) -> DiskResult<Rc<D::File>> {

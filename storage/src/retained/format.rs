@@ -9,7 +9,7 @@
 //!   0   8  magic "RETAINED"
 //!   8   4  version (1)
 //!  12   4  number of spans
-//!  16   4  checksum of the spans
+//!  16   4  checksum of "retained.<generation>.<shard>" followed by the spans
 //!  20   4  checksum of bytes 0..20
 //! spans
 //!   0  16  topic id
@@ -45,7 +45,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::table::{FileNumber, Place, Span};
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
-pub(super) const DIRECTORY: &str = "retained";
+const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_ENDING: &str = ".lost";
@@ -191,7 +191,17 @@ pub(crate) struct NewSpan {
     pub extents: Vec<Extent>,
 }
 
-pub(super) fn encode_index(spans: &[NewSpan]) -> Vec<u8> {
+/// Identifies a shard and its generation. Only that shard accepts its indexes, because no other has their tombstones.
+pub(super) fn owner_name(shard_dir: &Path) -> String {
+    let from_end = |index| shard_dir.iter().nth_back(index).unwrap_or_default().display();
+    format!("{DIRECTORY}.{}.{}", from_end(1), from_end(0))
+}
+
+fn spans_checksum(owner: &str, spans: &[RawSpan]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(owner.as_bytes()), spans.as_bytes())
+}
+
+pub(super) fn encode_index(owner: &str, spans: &[NewSpan]) -> Vec<u8> {
     let encode = |span: &NewSpan| RawSpan {
         partition: RawPartition::new(span.partition),
         start: RawPlace::new(span.start),
@@ -204,7 +214,7 @@ pub(super) fn encode_index(spans: &[NewSpan]) -> Vec<u8> {
         magic: MAGIC,
         version: VERSION.into(),
         span_count: (raw.len() as u32).into(),
-        spans_checksum: crc32c::crc32c(raw.as_bytes()).into(),
+        spans_checksum: spans_checksum(owner, &raw).into(),
         checksum: U32::ZERO,
     };
     header.checksum = header.computed_checksum().into();
@@ -219,11 +229,15 @@ pub(super) fn spans_end(index: &[u8]) -> Option<usize> {
     Some(size_of::<RawHeader>() + header.span_count.get() as usize * size_of::<RawSpan>())
 }
 
-/// `None` if the index is damaged.
-pub(super) fn parse_index(file: FileNumber, index: &[u8]) -> Option<Vec<(TopicIdPartition, Span)>> {
+/// `None` if the index is damaged, or has another owner.
+pub(super) fn parse_index(
+    owner: &str,
+    file: FileNumber,
+    index: &[u8],
+) -> Option<Vec<(TopicIdPartition, Span)>> {
     let (header, rest) = RawHeader::parse(index)?;
     let (raw, _) = <[RawSpan]>::ref_from_prefix_with_elems(rest, header.span_count.get() as usize).ok()?;
-    if header.spans_checksum != crc32c::crc32c(raw.as_bytes()) {
+    if header.spans_checksum != spans_checksum(owner, raw) {
         return None;
     }
     let mut position = spans_end(index)? as u64;
@@ -303,7 +317,7 @@ mod tests {
             let extents = span.extents.parse(index.get(range.start as usize..range.end as usize)?)?;
             Some((partition, span.start, extents.iter().map(|extent| extent.range()).collect()))
         };
-        parse_index(1, index)?.into_iter().map(read_span).collect()
+        parse_index("owner", 1, index)?.into_iter().map(read_span).collect()
     }
 
     proptest! {
@@ -315,7 +329,7 @@ mod tests {
             at: prop::sample::Index,
             flipped in 1..=u8::MAX,
         ) {
-            let mut index = encode_index(&spans);
+            let mut index = encode_index("owner", &spans);
             let ranges = |span: &NewSpan| span.extents.iter().map(|extent| extent.range()).collect();
             prop_assert_eq!(read(&index), Some(spans.iter().map(|it| (it.partition, it.start, ranges(it))).collect()));
             let at = at.index(index.len());

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::format::{self, FileKind, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, FileKind, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
 use super::table::{Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
@@ -141,12 +141,17 @@ fn load(shard_dir: &Path, id: TopicIdPartition) -> io::Result<SpanTable> {
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
+        if FileKind::Index.directory(shard_dir).join(FileKind::Index.name(file) + LOST_ENDING).exists() {
+            continue;
+        }
         let index = match File::open(FileKind::Index.path(shard_dir, file)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
         let end = format::spans_end(&read_range(&index, 0..64)?).unwrap_or(0);
-        let mut spans = format::parse_index(file, &read_range(&index, 0..end as u64)?).unwrap_or_default();
+        let mut spans =
+            format::parse_index(&format::owner_name(shard_dir), file, &read_range(&index, 0..end as u64)?)
+                .unwrap_or_default();
         spans.retain(|(other, _)| *other == id);
         table.add(file, spans, now_ms);
     }

@@ -567,3 +567,20 @@ fn a_change_of_the_number_of_shards_reports_lost_and_corrupt_files() {
         assert_eq!(files(&topic.disk, "/data/strays", "index").len(), 1);
     }
 }
+
+#[test]
+fn a_file_from_before_a_change_of_the_number_of_shards_is_set_aside() {
+    let topic = Topic::new(config());
+    let old = data_files(&topic.disk)[1].clone();
+    let [index, data] = [index_of(&old), old].map(|path| topic.disk.content(&path).unwrap());
+    let changed = || StoreConfig { shards: 2, ..config() };
+    let mut topic = topic.restart(changed(), |_| ());
+    topic.produce(30, 100);
+    let new = data_files(&topic.disk)[0].with_file_name(format!("{:020}.data", 1000));
+    let mut topic = topic.restart(changed(), |disk| {
+        write(disk, &index_of(&new), &index);
+        write(disk, &new, &data);
+    });
+    assert!(contents(&topic.disk, &files(&topic.disk, "/data/strays", "data")) == data);
+    topic.assert_readable();
+}
