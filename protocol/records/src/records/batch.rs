@@ -31,7 +31,7 @@ impl<'a> BatchView<'a> {
     /// [`BatchError::Truncated`], [`BatchError::InvalidLength`], [`BatchError::OldMagic`], [`BatchError::UnknownMagic`].
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let truncated = |needed| BatchError::Truncated { needed, available: bytes.len() };
-        let magic = *bytes.get(MAGIC_AT).ok_or(truncated(BATCH_HEADER_BYTES))?;
+        let magic = *bytes.get(MAGIC_AT).ok_or_else(|| truncated(BATCH_HEADER_BYTES))?;
         match magic as i8 {
             MAGIC_V2 => {}
             old @ (0 | 1) => return Err(BatchError::OldMagic(old)),
@@ -42,7 +42,7 @@ impl<'a> BatchView<'a> {
         let size = usize::try_from(length).ok().map(|length| length + LOG_OVERHEAD_BYTES);
         let size =
             size.filter(|size| *size >= BATCH_HEADER_BYTES).ok_or(BatchError::InvalidLength(length))?;
-        let bytes = bytes.get(..size).ok_or(truncated(size))?;
+        let bytes = bytes.get(..size).ok_or_else(|| truncated(size))?;
         Ok(Self { header, bytes })
     }
 

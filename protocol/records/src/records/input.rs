@@ -53,7 +53,7 @@ pub(super) trait Input {
     }
 
     /// A zigzag number of at most 5 bytes.
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, Stop> {
         let first = self.byte()?;
         if first < 0x80 {
@@ -74,7 +74,7 @@ pub(super) trait Input {
     }
 
     /// A zigzag number of at most 10 bytes.
-    #[inline]
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, Stop> {
         let first = self.byte()?;
         if first < 0x80 {
@@ -127,7 +127,7 @@ impl Input for SliceInput<'_> {
         Ok(self.take(N)?.try_into().expect("N bytes were taken"))
     }
 
-    #[inline]
+    #[inline(always)]
     fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
         walk_record(self, ids)
     }

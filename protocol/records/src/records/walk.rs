@@ -22,7 +22,7 @@ pub(super) struct Outline {
 }
 
 /// Passes over one record and checks that its fields fill exactly the length that it declares.
-#[inline]
+#[inline(always)]
 pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Result<Outline, Stop> {
     let length = u64::try_from(input.varint()?).map_err(|_| RecordFault::Size)?;
     let end = input.position() + length;
