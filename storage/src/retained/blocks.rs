@@ -40,7 +40,7 @@ impl BlockCache {
         BlockCache { capacity_bytes: capacity_bytes as u64, blocks, order, used_ms, readers }
     }
 
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.blocks.len() * BLOCK_BYTES as usize
     }
 

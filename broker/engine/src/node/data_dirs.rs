@@ -74,7 +74,8 @@ impl DataDirs {
         (0..self.ids.count()).map(|position| self.path(position))
     }
 
-    /// The I/O limits of each online directory, by position. Directories on one file system share them; a shard that has one to itself needs none.
+    /// The I/O limits of each online directory, by position. Directories on one file system share them.
+    /// A shard that has one to itself needs none, unless a limit is configured.
     pub fn devices(&self, config: &Config, shards: usize) -> Vec<Option<Arc<Device>>> {
         let limit_bytes = Some(config.disk_background_io_bytes.0 as usize).filter(|bytes| *bytes > 0);
         let mut file_systems: BTreeMap<_, Vec<usize>> = BTreeMap::new();
