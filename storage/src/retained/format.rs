@@ -45,7 +45,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::table::{FileNumber, Place, Span};
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
-const DIRECTORY: &str = "retained";
+pub(super) const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_ENDING: &str = ".lost";

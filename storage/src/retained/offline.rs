@@ -6,43 +6,80 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::format::{self, FileKind, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
+use protocol::records::{BATCH_HEADER_BYTES, BatchView};
+
+use super::format::{self, DIRECTORY, FileKind, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
-use super::table::{Place, Span, SpanTable};
+use super::table::{FileNumber, Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::partition::directory::{METADATA_FILE, parse_metadata};
+use crate::partition::scan::batch_size_at;
 use crate::partition::segment::parse_file_name;
 use crate::record_log::decode_file;
+use crate::store::strays::STRAYS;
 use crate::types::{Offset, PartitionId, TopicIdPartition};
+
+/// Where retained files are.
+#[derive(Debug, Clone)]
+enum Source {
+    /// A shard's directory.
+    Shard(PathBuf),
+    /// `strays/NUMBER/OWNER`, which has the data files and the indexes, but no tombstones.
+    Strays(PathBuf),
+}
+
+impl Source {
+    fn directory(&self, kind: FileKind) -> PathBuf {
+        match self {
+            Source::Shard(directory) => kind.directory(directory),
+            Source::Strays(directory) => directory.clone(),
+        }
+    }
+
+    fn open(&self, kind: FileKind, file: FileNumber) -> io::Result<File> {
+        File::open(self.directory(kind).join(kind.name(file)))
+    }
+
+    fn owner(&self) -> String {
+        match self {
+            Source::Shard(directory) => format::owner_name(directory),
+            Source::Strays(directory) => directory.file_name().unwrap_or_default().display().to_string(),
+        }
+    }
+}
 
 /// A segment file, including its batches in retained journal files.
 #[derive(Debug)]
 pub struct SegmentFile {
     file: File,
-    /// In order, each with its shard's directory.
-    spans: Vec<(Span, PathBuf)>,
+    /// Sorted by position.
+    spans: Vec<(Span, Source)>,
     position: u64,
     /// The last span that was read, by its index, and its bytes.
     loaded: Option<(usize, Vec<u8>)>,
 }
 
 impl SegmentFile {
-    /// Opens a segment. One that is not in a data directory's `topics/` has no spans.
+    /// Opens a segment. One that is not in a data directory's `topics/` or `strays/` has no spans.
     ///
     /// # Errors
     /// The segment, or an index of a retained file, cannot be read.
     pub fn open(path: &Path) -> io::Result<Self> {
         // First, because a span that a running broker drains meanwhile ends only after it has been copied.
         let mut spans = Vec::new();
-        if let Some((data_dir, id, segment)) = identify(&path.canonicalize()?) {
-            for shard in children(&data_dir.join("shards")).iter().flat_map(|generation| children(generation))
-            {
-                let table = load(&shard, id)?;
-                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, shard.clone())));
+        if let Some((sources, id, segment)) = identify(&path.canonicalize()?) {
+            for source in sources {
+                let table = load(&source, id)?;
+                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, source.clone())));
             }
         }
         spans.sort_by_key(|(span, _)| span.start);
-        Ok(SegmentFile { file: File::open(path)?, spans, position: 0, loaded: None })
+        let (file, mut intact_end) = (File::open(path)?, 0);
+        // Without tombstones, only the segment shows whether a span has been drained or overwritten.
+        spans.retain(|(span, source)| {
+            matches!(source, Source::Shard(_)) || fills_hole(&file, span, &mut intact_end)
+        });
+        Ok(SegmentFile { file, spans, position: 0, loaded: None })
     }
 
     /// The segment's length in bytes.
@@ -54,13 +91,12 @@ impl SegmentFile {
     }
 
     fn read_span(&self, index: usize) -> Vec<u8> {
-        let (span, shard_dir) = &self.spans[index];
+        let (span, source) = &self.spans[index];
         let mut bytes = vec![0; span.bytes as usize];
         let from_retained = |bytes: &mut [u8]| {
-            let listed =
-                read_range(&File::open(FileKind::Index.path(shard_dir, span.file))?, span.extents.range())?;
+            let listed = read_range(&source.open(FileKind::Index, span.file)?, span.extents.range())?;
             let extents = span.extents.parse(&listed).ok_or(io::ErrorKind::InvalidData)?;
-            let data = File::open(FileKind::Data.path(shard_dir, span.file))?;
+            let data = source.open(FileKind::Data, span.file)?;
             for (range, at) in parts_of(extents, 0..span.bytes.into()) {
                 data.read_exact_at(&mut bytes[at..][..(range.end - range.start) as usize], range.start)?;
             }
@@ -112,13 +148,47 @@ impl Seek for SegmentFile {
     }
 }
 
-/// The data directory, the partition and the base offset of `DATA/topics/TOPIC-PARTITION/OFFSET.log`.
-fn identify(path: &Path) -> Option<(PathBuf, TopicIdPartition, Offset)> {
+/// Whether the segment lacks a batch within `span`. Advances `position`, the start of a batch, past the span.
+fn fills_hole(segment: &File, span: &Span, position: &mut u64) -> bool {
+    let intact_bytes_at = |at: u64| {
+        let size = batch_size_at(&read_range(segment, at..at + BATCH_HEADER_BYTES as u64).ok()?)? as u64;
+        let bytes = read_range(segment, at..at + size).ok()?;
+        let batch = BatchView::parse(&bytes).and_then(|batch| batch.checked()).ok()?;
+        // The holes of a recycled file hold older batches.
+        (batch.base_offset() >= span.start.segment.0).then_some(size)
+    };
+    let Range { start, end } = span.range();
+    while *position < end {
+        match intact_bytes_at(*position) {
+            Some(bytes) => *position += bytes,
+            None if *position < start => *position = start,
+            None => {
+                *position = end;
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// The sources, the partition and the base offset of `TOPIC-PARTITION/OFFSET.log` in `topics/` or `strays/NUMBER/`.
+fn identify(path: &Path) -> Option<(Vec<Source>, TopicIdPartition, Offset)> {
     let (segment, _) = parse_file_name(path.file_name()?.to_str()?).filter(|(_, suffix)| *suffix == "log")?;
-    let (directory, topics) = (path.parent()?, path.parent()?.parent().filter(|it| it.ends_with("topics"))?);
+    let (directory, parent, root) = (path.parent()?, path.ancestors().nth(2)?, path.ancestors().nth(3)?);
+    let grandchildren = |path: PathBuf| children(&path).into_iter().flat_map(|child| children(&child));
+    let sources = if parent.ends_with("topics") {
+        grandchildren(root.join("shards")).map(Source::Shard).collect()
+    } else if root.ends_with(STRAYS) {
+        grandchildren(root.to_owned())
+            .map(Source::Strays)
+            .filter(|it| it.owner().starts_with(DIRECTORY))
+            .collect()
+    } else {
+        return None;
+    };
     let partition = directory.file_name()?.to_str()?.rsplit_once('-')?.1.parse().ok()?;
     let topic_id = parse_metadata(&fs::read(directory.join(METADATA_FILE)).ok()?)?;
-    Some((topics.parent()?.to_owned(), TopicIdPartition::new(topic_id, PartitionId(partition)), segment))
+    Some((sources, TopicIdPartition::new(topic_id, PartitionId(partition)), segment))
 }
 
 /// Sorted; none if the directory cannot be listed.
@@ -135,23 +205,22 @@ fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 /// The spans of one partition.
-fn load(shard_dir: &Path, id: TopicIdPartition) -> io::Result<SpanTable> {
-    let directory = &FileKind::Data.directory(shard_dir);
+fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
+    let directory = &source.directory(FileKind::Data);
     let (mut table, now_ms) = (SpanTable::default(), MonotonicMs::default());
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
-        if FileKind::Index.directory(shard_dir).join(FileKind::Index.name(file) + LOST_ENDING).exists() {
+        if source.directory(FileKind::Index).join(FileKind::Index.name(file) + LOST_ENDING).exists() {
             continue;
         }
-        let index = match File::open(FileKind::Index.path(shard_dir, file)) {
+        let index = match source.open(FileKind::Index, file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };
         let end = format::spans_end(&read_range(&index, 0..64)?).unwrap_or(0);
-        let mut spans =
-            format::parse_index(&format::owner_name(shard_dir), file, &read_range(&index, 0..end as u64)?)
-                .unwrap_or_default();
+        let mut spans = format::parse_index(&source.owner(), file, &read_range(&index, 0..end as u64)?)
+            .unwrap_or_default();
         spans.retain(|(other, _)| *other == id);
         table.add(file, spans, now_ms);
     }

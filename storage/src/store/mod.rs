@@ -65,7 +65,7 @@ mod shard_store;
 pub(crate) mod shared;
 mod space;
 pub(crate) mod spares;
-mod strays;
+pub(crate) mod strays;
 mod together;
 mod unstable;
 

@@ -124,7 +124,7 @@ impl<D: Disk> ShardStore<D> {
     }
 }
 
-pub(super) const STRAYS: &str = "strays";
+pub(crate) const STRAYS: &str = "strays";
 
 /// Directory `number` of those that hold stray partitions; none for 0.
 pub fn strays_directory(data_dir: &Path, number: u64) -> Option<PathBuf> {

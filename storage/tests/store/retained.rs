@@ -101,6 +101,20 @@ fn contents(disk: &SimDisk, paths: &[PathBuf]) -> Vec<u8> {
     paths.iter().flat_map(|path| disk.content(path).unwrap()).collect()
 }
 
+/// Reads segments from a copy of the disk on the real file system.
+fn read_as_tool(disk: &SimDisk, segments: &[PathBuf]) -> Vec<u8> {
+    let (root, mut found) = (tempfile::tempdir().unwrap(), Vec::new());
+    let real = |path: &Path| root.path().join(path.strip_prefix("/").unwrap());
+    for path in disk.files() {
+        std::fs::create_dir_all(real(&path).parent().unwrap()).unwrap();
+        std::fs::write(real(&path), disk.content(&path).unwrap()).unwrap();
+    }
+    for path in segments {
+        std::io::copy(&mut SegmentFile::open(&real(path)).unwrap(), &mut found).unwrap();
+    }
+    found
+}
+
 #[test]
 fn each_byte_is_written_once_and_read_back_after_a_crash() {
     let mut topic = Topic::new(config());
@@ -364,6 +378,9 @@ fn a_partition_is_set_aside_on_a_full_disk() {
     topic.disk.set_free_space(1000);
     topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[0].id())).unwrap();
     assert!(files(&topic.disk, "/data/strays", "data").len() >= files_before - 1);
+    let (paths, retained) = (files(&topic.disk, "/data/strays", "log"), &topic.expected[0][..500_000]);
+    assert!(!contents(&topic.disk, &paths).starts_with(retained));
+    assert!(read_as_tool(&topic.disk, &paths).starts_with(retained));
     topic.run.shutdown();
     Run::open(&topic.disk, unknown, topic.specs[2..].to_vec()).unwrap();
 }
@@ -394,23 +411,28 @@ fn tools_read_a_segment_with_its_retained_batches() {
     topic.expected[0].truncate(kept);
     topic.produce(30, 100);
     topic.run.shutdown();
-    let root = tempfile::tempdir().unwrap();
-    let real = |path: &Path| root.path().join(path.strip_prefix("/").unwrap());
-    for path in topic.disk.files() {
-        std::fs::create_dir_all(real(&path).parent().unwrap()).unwrap();
-        std::fs::write(real(&path), topic.disk.content(&path).unwrap()).unwrap();
-    }
     for (partition, expected) in topic.expected.iter().enumerate() {
-        let (paths, mut found) =
-            (files(&topic.disk, &format!("/data/topics/orders-{partition}"), "log"), Vec::new());
-        for path in &paths {
-            std::io::copy(&mut SegmentFile::open(&real(path)).unwrap(), &mut found).unwrap();
-        }
-        assert!(
-            found.starts_with(expected) && !contents(&topic.disk, &paths).starts_with(expected),
-            "{partition}"
-        );
+        let paths = files(&topic.disk, &format!("/data/topics/orders-{partition}"), "log");
+        assert!(read_as_tool(&topic.disk, &paths).starts_with(expected), "{partition}");
+        assert!(!contents(&topic.disk, &paths).starts_with(expected), "{partition}");
     }
+}
+
+#[test]
+fn tools_do_not_read_truncated_batches_into_a_complete_stray() {
+    let mut topic = Topic::new(StoreConfig { topic_status: Rc::new(|_| TopicStatus::Unknown), ..config() });
+    topic.run.pool.run_until(topic.run.store.truncate_to(&topic.specs[0].id(), Offset(5))).unwrap();
+    topic.disk.set_free_space(1000);
+    topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[1].id())).unwrap();
+    topic.disk.set_free_space(1 << 40);
+    topic.tick(1000);
+    topic.specs.truncate(1);
+    topic.produce(100, 100);
+    topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[0].id())).unwrap();
+    let mut paths = files(&topic.disk, "/data/strays", "log");
+    paths.retain(|path| path.parent().unwrap().ends_with("orders-0"));
+    assert!(!paths.is_empty() && !files(&topic.disk, "/data/strays", "data").is_empty());
+    assert!(read_as_tool(&topic.disk, &paths) == contents(&topic.disk, &paths));
 }
 
 #[test]
