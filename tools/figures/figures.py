@@ -20,7 +20,7 @@ from console import console
 from curve import curve, write_svg
 from fallback import fallback
 from kafka import Kafka
-from machine import Discard, Machine, finished, settle
+from machine import Broker, Discard, Machine, finished, settle
 from perf_test import perf_test
 from queues import queues
 from schemas import schemas
@@ -170,13 +170,21 @@ def cache(machine, figures, options):
 
 
 def million(machine, figures, options):
-    """Latency at 1,000,000 records/s of 100 B, compared with `bench discard`, and the maximum sustained rate."""
+    """Latency at 1,000,000 records/s of 100 B, compared with `bench discard` and with --memory 1G, and the maximum sustained rate."""
     load = ["--size", "100", "--partitions", "16", "--topic", "m"]
     with Discard(machine) as discard:
         figures.latency("1 M/s of 100 B, bench discard", discard.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
+
+    def measure(name: str, broker: Broker) -> None:
+        result = broker.bench("produce", "--rate", "1M", *load, "--duration", "10s", "--warmup", "3s")
+        figures.latency(name, result)
+        figures.add(f"{name}: CPU time per record", result["cpu"]["broker"]["ns_per_record"], "ns")
+
+    with machine.broker("--memory", "1G") as broker:
+        measure("1 M/s of 100 B, --memory 1G", broker)
     with machine.broker() as broker:
         before = broker.metrics()
-        figures.latency("1 M/s of 100 B", broker.bench("produce", "--rate", "1M", *load, "--duration", "5s", "--warmup", "2s"))
+        measure("1 M/s of 100 B", broker)
         figures.add("1 M/s of 100 B: mean journal commit time", mean_commit_ms(before, broker.metrics()), "ms")
         kept_up = 1.0
         for rate in (1.5, 2.0, 2.5, 3.0, 3.5, 4.0):

@@ -55,7 +55,7 @@ def small(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Small requests (one 900 B record each) on 1 to 1,000 connections: produce, fetch and offset commits. Includes `bench discard`, and Apache Kafka with --kafka-jars."""
     with Discard(machine, "--partitions", "1") as discard:
         produce(discard, figures, "bench discard")
-    servers: dict[str, Callable[[], Served]] = {"this broker": lambda: machine.broker("--memory", "512M")}
+    servers: dict[str, Callable[[], Served]] = {"this broker": machine.broker}
     if options.kafka_jars:
         servers["Apache Kafka"] = lambda: Kafka(machine, options.kafka_jars)
     for name, serve in servers.items():
