@@ -35,6 +35,7 @@ pub mod store;
 pub mod sweep;
 pub mod types;
 pub mod wake;
+pub mod window;
 
 pub use clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 pub use config::LogConfig;

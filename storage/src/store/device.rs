@@ -3,12 +3,18 @@
 //! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of journal space or
 //! closes, so a stalled shard cannot stop the others.
 
-use super::{io_window::WINDOW_BYTES_MIN, reservations::VolumeReservations};
+use super::reservations::VolumeReservations;
+use crate::window::Window;
 use std::sync::{
     Arc,
     atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 use tokio::sync::Semaphore;
+
+/// The background reads, and writes, that one shard may have in flight beside commits when the window has size 1.
+pub(super) const WINDOW_BYTES_MIN: usize = 256 << 10;
+/// Enough to keep a disk busy.
+pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// The limits of one disk.
 #[derive(Debug)]
@@ -18,9 +24,9 @@ pub struct Device {
     /// What all shards have yet to write to segments, as of their last measurement of the free space.
     unflushed_bytes: AtomicU64,
     pub(super) reservations: Arc<VolumeReservations>,
-    /// Whether the operator has set the limit, so that the shards' windows do not grow.
-    pub(super) is_fixed: bool,
-    /// One permit per byte, or proportionally fewer for a shard whose window has grown.
+    /// Multiplies the limits on background I/O, unless they are configured.
+    pub(super) window: Arc<Window>,
+    /// One permit per byte, divided by the window's size.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
     /// One permit per flusher round that syncs many logs.
@@ -38,7 +44,7 @@ impl Device {
             committing_shards: AtomicUsize::new(0),
             unflushed_bytes: AtomicU64::new(0),
             reservations: Arc::default(),
-            is_fixed: limit_bytes.is_some(),
+            window: Window::new(limit_bytes.map_or(WINDOW_BYTES_MAX / WINDOW_BYTES_MIN, |_| 1), shards),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),

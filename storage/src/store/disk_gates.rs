@@ -6,11 +6,9 @@
 //! a disk avoids that.
 
 use crate::{
-    store::{
-        device::Device,
-        io_window::{IoWindow, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
-    },
+    store::device::{Device, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
     wake::{ByteGate, ByteGateGuard, Notify},
+    window::Sampler,
 };
 use futures::future::{Either, select};
 use std::{
@@ -33,8 +31,8 @@ const DEVICE_TIMEOUT_TICKS: u64 = 2;
 pub(crate) struct DiskGates {
     reads: ByteGate,
     writes: ByteGate,
-    /// The limit of each of them while commits are frequent.
-    window: RefCell<IoWindow>,
+    /// Sizes both while commits are frequent.
+    window: RefCell<Sampler>,
     commit_began: Cell<Duration>,
     commits_lately: CommitsLately,
     device: Option<Arc<Device>>,
@@ -62,10 +60,11 @@ impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
 
 impl DiskGates {
     pub fn new(device: Option<Arc<Device>>) -> Self {
+        let window = device.as_ref().map_or_else(|| Device::new(1, None).window, |it| Arc::clone(&it.window));
         Self {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES),
-            window: RefCell::default(),
+            window: RefCell::new(Sampler::new(window)),
             commit_began: Cell::default(),
             commits_lately: CommitsLately::default(),
             device,
@@ -78,7 +77,7 @@ impl DiskGates {
     }
 
     fn window_bytes(&self) -> usize {
-        self.window.borrow().bytes()
+        WINDOW_BYTES_MIN * self.window.borrow().size()
     }
 
     /// Waits until `bytes` may be read from a segment.
@@ -112,7 +111,7 @@ impl DiskGates {
         let (device, deadline) = (self.busy_device()?, self.ticks.get() + DEVICE_TIMEOUT_TICKS);
         let urgent =
             self.changed.wait_until(|| is_urgent() || self.is_closed.get() || self.ticks.get() >= deadline);
-        let permits = bytes.div_ceil(self.window_bytes() / WINDOW_BYTES_MIN).min(WINDOW_BYTES_MIN);
+        let permits = bytes.div_ceil(self.window.borrow().size()).min(WINDOW_BYTES_MIN);
         acquire_unless(limit(device), permits as u32, urgent).await
     }
 
@@ -146,11 +145,9 @@ impl DiskGates {
 
     /// A commit is done.
     pub fn commit_ended(&self, now: Duration) {
-        if !self.device.as_ref().is_some_and(|device| device.is_fixed) {
-            // Under pressure, writes ignore the window, and would make a high latency the baseline.
-            let has_queue = !self.is_pressed.get() && (self.reads.has_queue() || self.writes.has_queue());
-            self.window.borrow_mut().note_commit(now.saturating_sub(self.commit_began.get()), has_queue);
-        }
+        // Under pressure, writes ignore the window, and would make a high latency the baseline.
+        let has_queue = !self.is_pressed.get() && (self.reads.has_queue() || self.writes.has_queue());
+        self.window.borrow_mut().note_commit(now.saturating_sub(self.commit_began.get()), has_queue);
         self.widen_reads();
     }
 
@@ -169,10 +166,6 @@ impl DiskGates {
     /// To be called about every second.
     pub fn tick(&self, is_pressed: bool) {
         self.commits_lately.tick();
-        if !self.commits_lately.are_many() {
-            // Without commits of its own, a shard would not notice that it delays those of others.
-            self.window.take();
-        }
         self.report_commits();
         self.ticks.update(|ticks| ticks + 1);
         self.changed.notify_all();

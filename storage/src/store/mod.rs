@@ -19,7 +19,6 @@
 //! | `compaction` | which log is compacted next |
 //! | `unstable` | logs with transactions that have not ended |
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
-//! | `io_window` | the size of those limits |
 //! | `producers` | expiry of producer state, and the limit on it |
 //! | `space` | free disk space, and the reserve |
 //! | `reservations` | the limit on space that is held without records, and its release |
@@ -43,7 +42,6 @@ pub(crate) mod disk_gates;
 mod drain;
 pub(crate) mod flusher;
 mod format;
-mod io_window;
 mod journal_summary;
 pub(crate) mod large_batches;
 pub(crate) mod layout;
