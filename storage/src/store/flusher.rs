@@ -28,7 +28,7 @@ use std::rc::Rc;
 /// A round takes at least so many bytes for each log that it has to sync.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
 /// With more logs than a round takes, rounds begin at this share of the room.
-const MANY_LOGS_FROM: f64 = 1.0 / 3.0;
+pub(super) const MANY_LOGS_FROM: f64 = 1.0 / 3.0;
 /// The same for logs that have no files yet: creating them takes longer than a flush.
 const NEW_LOGS_FROM: f64 = 0.05;
 /// A log without files counts as this many in a round: a commit waits behind the sync of all its new inodes.

@@ -17,7 +17,7 @@ use crate::{
         segment::SegmentMeta,
     },
     store::{
-        flusher::{PARTITIONS_AT_ONCE, for_each},
+        flusher::{MANY_LOGS_FROM, PARTITIONS_AT_ONCE, for_each},
         shared::{Shared, add},
     },
 };
@@ -25,6 +25,8 @@ use std::{cell::RefCell, rc::Rc};
 
 /// Logs that are synced at once. They are held as long as that takes.
 const GROUP_LOGS: usize = 1024;
+/// The same for logs without files, unless room is short: a commit waits behind the sync of all their new inodes.
+const NEW_LOGS_BESIDE_COMMITS: usize = 16;
 /// A log that has more to be written is worth a sync of its own. Bytes.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
@@ -40,12 +42,27 @@ pub(super) async fn flush<D: Disk>(
     let (together, mut alone): (Vec<_>, Vec<_>) =
         logs.into_iter().partition(|log| log.goes_with_others(up_to));
     for group in together.chunks(GROUP_LOGS) {
-        match is_worth_it(shared, group.len()) {
-            true => alone.extend(flush_group(shared, group, up_to).await?),
-            false => alone.extend_from_slice(group),
+        if !is_worth_it(shared, group.len()) {
+            alone.extend_from_slice(group);
+            continue;
+        }
+        let mut rest = group;
+        while !rest.is_empty() {
+            let (part, later) = rest.split_at(logs_per_sync(shared, rest));
+            alone.extend(flush_group(shared, part, up_to).await?);
+            rest = later;
         }
     }
     Ok(alone)
+}
+
+/// How many of `logs` to flush next.
+fn logs_per_sync<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> usize {
+    let has_time = shared.room_used() < MANY_LOGS_FROM && !shared.is_over() && !shared.is_retaining();
+    let mut new = (0..logs.len()).filter(|index| !logs[*index].state.borrow().has_directory);
+    new.nth(NEW_LOGS_BESIDE_COMMITS)
+        .filter(|_| has_time && shared.gates.expects_commit())
+        .unwrap_or(logs.len())
 }
 
 /// Whether so many logs are to be synced with the file system as a whole.
