@@ -15,6 +15,7 @@
 //! | [`store`] | one shard: its partitions over its journal; tail cache, flusher, checkpoints, recovery, retention |
 //! | [`data_dir`] | lock and format of the data directory |
 //! | [`wake`] | waiting within an executor |
+//! | [`window`] | how much I/O a disk can have in flight without delaying commits |
 //! | [`remote`] | tiered storage: the objects in a bucket, and reading them |
 //! | [`planted`], [`sweep`] | for the tests of all crates: rules that they can leave out, and how many seeds they try |
 

@@ -1,6 +1,6 @@
 //! Settings of one shard's journal.
 
-use super::format::FILE_HEADER_BYTES;
+use super::{format::FILE_HEADER_BYTES, pipeline::Pipelining};
 use crate::{disk::BLOCK, error::StorageError};
 use uuid::Uuid;
 
@@ -35,6 +35,8 @@ pub struct JournalConfig {
     pub zero_fills: bool,
     /// Whether large commits share [chunks](crate::disk::CHUNK_BYTES) of memory. A slow reader of one then keeps all of its chunk.
     pub uses_chunks: bool,
+    /// Whether a commit may begin before the previous one has ended.
+    pub pipelining: Pipelining,
 }
 
 impl JournalConfig {
@@ -50,6 +52,7 @@ impl JournalConfig {
             max_commit_bytes: (1 << 20) + (64 << 10),
             zero_fills: true,
             uses_chunks: false,
+            pipelining: Pipelining::Off,
         }
     }
 

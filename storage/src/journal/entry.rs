@@ -144,11 +144,14 @@ pub struct Commit {
     pub packed: Option<bytes::Bytes>,
     /// How much of the buffer is used, in whole blocks.
     pub bytes: usize,
+    /// When its write began, by [`Disk::elapsed`](crate::disk::Disk::elapsed).
+    pub started: std::time::Duration,
     /// What [`JournalEvent::Done`] will mean for it.
     pub durability: Durability,
 }
 
 /// What the journal tells its observer, in commit order: `Started` and then `Done` for each commit, or `Failed` once and then nothing.
+/// A commit may start before the previous one is done.
 #[derive(Clone, Debug)]
 pub enum JournalEvent {
     /// The commit is being written: its buffer is final and may be sliced. Nothing in it is durable yet.

@@ -10,7 +10,7 @@
 //! - those are **released** that any header calls released: they are in synced segments;
 //! - the others have to be without a hole from the last released one on. A hole followed by a commit that was closed when the missing one
 //!   was already synced is **damage**: acknowledged data is gone. A hole without such a follower is the end of the journal: what lies behind it
-//!   was written, but not synced, when the power went. (With "sync" durability there is only one commit at a time that is not synced.)
+//!   was written, but not synced, when the power went. (With "sync" durability at most two commits at a time are not synced.)
 //!
 //! Files are not trusted by name but by header, and without a readable header by the commits in them.
 

@@ -1,30 +1,36 @@
-//! The loops behind a journal: one writes commits, one at a time and in order; the other keeps ready files at hand.
+//! The loops behind a journal: one writes commits and confirms them in order; the other keeps ready files at hand.
 
 use super::{
-    commit::SealedCommit,
     config::{Durability, JournalConfig},
     entry::{Commit, CommitSeq, JournalEvent},
     handle::{Inner, UnsyncedFile},
     maintain,
-    ring::Chore,
+    pipeline::{COMMITS_IN_FLIGHT_MAX, Pipeline},
+    ring::{Chore, RingFile},
 };
 use crate::{
     disk::{Disk, DiskFile, DiskResult},
     error::{DiskError, JournalError, StorageError},
 };
-use std::rc::Rc;
+use futures::{
+    StreamExt,
+    future::{Either, select},
+    stream::FuturesOrdered,
+};
+use std::{pin::pin, rc::Rc};
 
 /// Writes commits as they come, until the journal has ended.
 pub(super) async fn write_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
+    let mut pipeline = Pipeline::new(&inner.config.pipelining);
     loop {
         if let Some(reason) = inner.progress.ended() {
             return ended(reason);
         }
-        let Some(commit) = next_commit(inner) else {
+        let Some(commit) = start_next(inner, Durability::Write) else {
             inner.writer_signal.wait().await;
             continue;
         };
-        if let Err(error) = write(inner, commit).await {
+        if let Err(error) = write(inner, &mut pipeline, commit).await {
             return ended(inner.fail(error));
         }
     }
@@ -37,59 +43,91 @@ fn ended(reason: JournalError) -> Result<(), StorageError> {
     }
 }
 
-/// The oldest sealed commit, or what has gathered meanwhile, with its header written. Nothing while that is held.
-fn next_commit<D: Disk>(inner: &Inner<D>) -> Option<SealedCommit<D::File>> {
-    let state = &mut *inner.state.borrow_mut();
-    if state.sealed.is_empty() {
-        inner.seal(state);
+/// A commit that has started, and its file.
+type Started<D> = (Commit, Rc<RingFile<<D as Disk>::File>>);
+
+/// Starts the oldest sealed commit, or else the open one, unless it is held or asks for less than `at_least`.
+fn start_next<D: Disk>(inner: &Inner<D>, at_least: Durability) -> Option<Started<D>> {
+    let mut state = inner.state.borrow_mut();
+    if state.sealed.is_empty() && state.open.as_ref().is_some_and(|open| open.durability >= at_least) {
+        inner.seal(&mut state);
     }
     let held = state.held.first_key_value().map(|(seq, _)| *seq);
-    let mut commit = state.sealed.pop_front_if(|commit| held != Some(commit.seq))?;
-    assert_eq!(commit.seq, state.written.next(), "commits are written in order");
-    commit.finish(inner.identity, state.released, state.synced);
+    let mut sealed = state.sealed.pop_front_if(|it| held != Some(it.seq) && it.durability >= at_least)?;
+    sealed.finish(inner.identity, state.released, state.synced);
     state.recorded_released = state.released;
-    Some(commit)
-}
-
-/// Writes one commit, makes it as durable as its entries asked for, and says so.
-async fn write<D: Disk>(inner: &Rc<Inner<D>>, sealed: SealedCommit<D::File>) -> DiskResult<()> {
-    let SealedCommit { seq, file, pos, durability, bytes, .. } = sealed;
+    drop(state);
     let commit = Commit {
-        seq,
-        file_seq: file.seq,
-        position: pos as u32,
+        seq: sealed.seq,
+        file_seq: sealed.file.seq,
+        position: sealed.pos as u32,
         buffer: sealed.buffer.freeze(),
         packed: sealed.packed,
-        bytes,
-        durability,
+        bytes: sealed.bytes,
+        started: inner.disk.elapsed(),
+        durability: sealed.durability,
     };
     inner.notify(JournalEvent::Started(commit.clone()));
+    Some((commit, sealed.file))
+}
 
-    let is_all_synced = inner.state.borrow().synced.next() == seq;
-    if durability == Durability::Sync && is_all_synced {
-        file.write_through.write_at(pos, &commit.buffer, bytes).await?;
-        written(inner, seq, bytes, |state| state.synced = seq);
-    } else {
-        file.plain.write_at(pos, &commit.buffer, bytes).await?;
-        written(inner, seq, bytes, |state| {
-            match state.unsynced.iter_mut().find(|unsynced| unsynced.seq == file.seq) {
-                Some(unsynced) => unsynced.last = seq,
-                None => {
-                    state.unsynced.push(UnsyncedFile { seq: file.seq, file: file.plain.clone(), last: seq })
-                }
-            }
-        });
-        if durability == Durability::Sync {
-            // A written-through commit would not be enough: the scan stops at the first commit that is missing.
-            sync_written(inner).await?;
+/// Writes a commit, makes it as durable as its entries asked for, and confirms it.
+async fn write<D: Disk>(
+    inner: &Inner<D>,
+    pipeline: &mut Pipeline,
+    (commit, file): Started<D>,
+) -> DiskResult<()> {
+    let Commit { seq, bytes, durability, .. } = commit;
+    if durability == Durability::Sync && inner.state.borrow().synced.next() == seq {
+        if pipeline.stagger(bytes).is_some() {
+            return write_pipelined(inner, pipeline, (commit, file)).await;
+        }
+        inner.confirm_synced(pipeline, write_through::<D>((commit, file)).await?);
+        return Ok(());
+    }
+    file.plain.write_at(commit.position.into(), &commit.buffer, bytes).await?;
+    written(inner, seq, bytes, |state| {
+        match state.unsynced.iter_mut().find(|unsynced| unsynced.seq == file.seq) {
+            Some(unsynced) => unsynced.last = seq,
+            None => state.unsynced.push(UnsyncedFile { seq: file.seq, file: file.plain.clone(), last: seq }),
+        }
+    });
+    if durability == Durability::Sync {
+        // A written-through commit would not be enough: the scan stops at the first commit that is missing.
+        sync_written(inner).await?;
+    }
+    inner.confirm(commit);
+    Ok(())
+}
+
+async fn write_through<D: Disk>((commit, file): Started<D>) -> DiskResult<Commit> {
+    file.write_through.write_at(commit.position.into(), &commit.buffer, commit.bytes).await.map(|()| commit)
+}
+
+/// Writes synced commits until none is in flight. They may reach the disk in any order, but are confirmed in theirs.
+async fn write_pipelined<D: Disk>(
+    inner: &Inner<D>,
+    pipeline: &mut Pipeline,
+    first: Started<D>,
+) -> DiskResult<()> {
+    let (mut in_flight, mut next, mut next_due) = (FuturesOrdered::new(), Some(first), None);
+    loop {
+        if let Some((commit, file)) = next.take() {
+            next_due = pipeline.stagger(commit.bytes).map(|stagger| commit.started + stagger);
+            in_flight.push_back(write_through::<D>((commit, file)));
+        }
+        match select(in_flight.next(), pin!(inner.writer_signal.wait())).await {
+            Either::Left((None, _)) => return Ok(()),
+            Either::Left((Some(commit), _)) => inner.confirm_synced(pipeline, commit?),
+            Either::Right(_) => {}
+        }
+        if in_flight.len() < COMMITS_IN_FLIGHT_MAX
+            && inner.progress.ended().is_none()
+            && next_due.is_some_and(|due| inner.disk.elapsed() >= due)
+        {
+            next = start_next(inner, Durability::Sync);
         }
     }
-    // The other loop or `sync_now` may have failed meanwhile; then nothing is confirmed any more.
-    if inner.progress.ended().is_none() {
-        inner.confirm(commit);
-    }
-    inner.maintainer_signal.set();
-    Ok(())
 }
 
 fn written<D: Disk>(
@@ -99,16 +137,32 @@ fn written<D: Disk>(
     note: impl FnOnce(&mut super::handle::State<D::File>),
 ) {
     let state = &mut *inner.state.borrow_mut();
+    assert_eq!(seq, state.written.next(), "commits count as written in order");
     state.written = seq;
     state.written_bytes += bytes as u64;
     note(state);
 }
 
 impl<D: Disk> Inner<D> {
+    /// Confirms a commit that was written through.
+    fn confirm_synced(&self, pipeline: &mut Pipeline, commit: Commit) {
+        let Commit { seq, bytes, started, .. } = commit;
+        written(self, seq, bytes, |state| {
+            assert_eq!(seq, state.synced.next(), "all earlier commits are synced");
+            state.synced = seq;
+            pipeline.note_commit(bytes, self.disk.elapsed() - started, state.next_seq > seq.next());
+        });
+        self.confirm(commit);
+    }
+
     fn confirm(&self, commit: Commit) {
-        let seq = commit.seq;
-        self.notify(JournalEvent::Done(commit));
-        self.progress.advance(seq);
+        // The other loop or `sync_now` may have failed meanwhile; then nothing is confirmed any more.
+        if self.progress.ended().is_none() {
+            let seq = commit.seq;
+            self.notify(JournalEvent::Done(commit));
+            self.progress.advance(seq);
+        }
+        self.maintainer_signal.set();
     }
 }
 

@@ -10,13 +10,16 @@ use crate::{
     },
     types::{Offset, TopicIdPartition},
 };
+use std::time::Duration;
 
 impl<D: Disk> Shared<D> {
     /// The journal's observer.
     pub fn on_journal_event(&self, event: JournalEvent) {
         match event {
             JournalEvent::Started(commit) => self.commit_began(&commit),
-            JournalEvent::Done(commit) => self.commit_is_durable(commit.seq),
+            JournalEvent::Done(commit) => {
+                self.commit_is_durable(commit.seq, self.disk.elapsed() - commit.started)
+            }
             JournalEvent::FileReady => self.room.notify_all(),
             JournalEvent::Failed(error) => self.fail(&StorageError::Journal(JournalError::Failed(error))),
         }
@@ -24,7 +27,7 @@ impl<D: Disk> Shared<D> {
 
     /// A commit is being written. Its bytes are final, so its batches can be read, by replicas and the writers of large batches first of all.
     fn commit_began(&self, commit: &Commit) {
-        self.gates.commit_began(self.disk.elapsed());
+        self.gates.commit_began();
         let (data, charged_bytes) = match &commit.packed {
             // Charging whole blocks limits the number of cached commits.
             Some(packed) => (packed.clone(), commit.bytes),
@@ -39,10 +42,10 @@ impl<D: Disk> Shared<D> {
 
     /// The sync of a commit has returned: it is as durable as its batches asked for. When this is done the journal wakes those who wait for the commit
     /// (`Journal::durable`), producers among them.
-    fn commit_is_durable(&self, commit: CommitSeq) {
+    fn commit_is_durable(&self, commit: CommitSeq, latency: Duration) {
         // 1. The disk has time for cold reads.
-        self.gates.commit_ended(self.disk.elapsed());
-        self.observe(CommitEvent::Done);
+        self.gates.commit_ended(latency);
+        self.observe(CommitEvent::Done(latency));
 
         // 2. The durable ends of the logs move, and the high watermarks of those with one replica: fetches that wait for that wake.
         assert!(commit.0 > self.durable.get(), "commits become durable in order");

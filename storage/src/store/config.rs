@@ -51,13 +51,13 @@ pub enum HighWatermarkMode {
     Replicated,
 }
 
-/// What the shell hears of the journal's commits, in their order. One is written at a time.
+/// What the shell hears of the journal's commits, in their order. Up to two are in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitEvent<'a> {
     /// A commit is being written: its batches can be read from now on. None of them is durable.
     Readable,
-    /// A commit is as durable as its batches asked for.
-    Done,
+    /// A commit is as durable as its batches asked for. Writing it took this long.
+    Done(std::time::Duration),
     /// It has batches of replicated logs: up to where it makes each of them durable.
     Durable(&'a [(TopicIdPartition, Offset)]),
 }

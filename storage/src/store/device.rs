@@ -4,7 +4,10 @@
 //! closes, so a stalled shard cannot stop the others.
 
 use super::reservations::VolumeReservations;
-use crate::window::Window;
+use crate::{
+    journal::{COMMITS_IN_FLIGHT_MAX, Pipelining},
+    window::Window,
+};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -26,6 +29,8 @@ pub struct Device {
     pub(super) reservations: Arc<VolumeReservations>,
     /// Multiplies the limits on background I/O, unless they are configured.
     pub(super) window: Arc<Window>,
+    /// The commits that each shard may have in flight.
+    commits: Arc<Window>,
     /// One permit per byte, divided by the window's size.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
@@ -45,10 +50,16 @@ impl Device {
             unflushed_bytes: AtomicU64::new(0),
             reservations: Arc::default(),
             window: Window::new(limit_bytes.map_or(WINDOW_BYTES_MAX / WINDOW_BYTES_MIN, |_| 1), shards),
+            commits: Window::new(COMMITS_IN_FLIGHT_MAX, shards),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),
         }
+    }
+
+    /// For the journals on this disk, if they use direct I/O.
+    pub fn pipelining(&self) -> Pipelining {
+        Pipelining::Adaptive(Arc::clone(&self.commits))
     }
 
     /// Replaces one shard's part of the unflushed bytes, and returns the new sum.

@@ -33,7 +33,6 @@ pub(crate) struct DiskGates {
     writes: ByteGate,
     /// Sizes both while commits are frequent.
     window: RefCell<Sampler>,
-    commit_began: Cell<Duration>,
     commits_lately: CommitsLately,
     device: Option<Arc<Device>>,
     /// Whether the device counts this shard as committing.
@@ -65,7 +64,6 @@ impl DiskGates {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES),
             window: RefCell::new(Sampler::new(window)),
-            commit_began: Cell::default(),
             commits_lately: CommitsLately::default(),
             device,
             is_counted: Cell::default(),
@@ -136,18 +134,17 @@ impl DiskGates {
     }
 
     /// The journal has begun to write a commit.
-    pub fn commit_began(&self, now: Duration) {
-        self.commit_began.set(now);
+    pub fn commit_began(&self) {
         self.commits_lately.note();
         self.report_commits();
         self.reads.set_limit(self.window_bytes());
     }
 
     /// A commit is done.
-    pub fn commit_ended(&self, now: Duration) {
+    pub fn commit_ended(&self, latency: Duration) {
         // Under pressure, writes ignore the window, and would make a high latency the baseline.
         let has_queue = !self.is_pressed.get() && (self.reads.has_queue() || self.writes.has_queue());
-        self.window.borrow_mut().note_commit(now.saturating_sub(self.commit_began.get()), has_queue);
+        self.window.borrow_mut().note_commit(latency, has_queue);
         self.widen_reads();
     }
 
@@ -227,7 +224,7 @@ mod tests {
     fn shards() -> [DiskGates; 3] {
         let device = Arc::new(Device::new(3, None));
         let shards = [(); 3].map(|()| DiskGates::new(Some(device.clone())));
-        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began(Duration::ZERO));
+        (0..MANY_COMMITS).for_each(|_| shards[0].commit_began());
         shards
     }
 
@@ -249,7 +246,7 @@ mod tests {
         for limit_bytes in [None, Some(WINDOW_BYTES_MIN)] {
             let gates = DiskGates::new(Some(Arc::new(Device::new(2, limit_bytes))));
             let commit = |_| {
-                gates.commit_began(Duration::ZERO);
+                gates.commit_began();
                 gates.commit_ended(Duration::from_millis(1));
             };
             let read = || gates.read(WINDOW_BYTES_MIN);
@@ -309,7 +306,7 @@ mod tests {
     fn segments_are_written_gently_beside_many_commits_as_long_as_there_is_room() {
         let gates = DiskGates::new(None);
         assert_eq!(gates.limit_writes(false), WRITE_BYTES);
-        (0..MANY_COMMITS).for_each(|_| gates.commit_began(Duration::ZERO));
+        (0..MANY_COMMITS).for_each(|_| gates.commit_began());
         assert_eq!(gates.limit_writes(false), WINDOW_BYTES_MIN);
         assert_eq!(gates.limit_writes(true), WRITE_BYTES);
         (0..2).for_each(|_| gates.tick(false));

@@ -54,10 +54,11 @@ pub fn small_store_config(shard: u32, shards: u32) -> StoreConfig {
     config
 }
 
-/// Every journal file is retained, and drained only on request or when it is overdue.
+/// Every journal file is retained, and drained only on request or when it is overdue. Commits are pipelined.
 pub fn retaining_config() -> StoreConfig {
     let mut config = StoreConfig { retains_eagerly: true, ..small_store_config(0, 1) };
     (config.journal.file_bytes, config.journal.max_files) = (32 << 10, 8);
+    config.journal.pipelining = storage::journal::Pipelining::Always;
     config
 }
 

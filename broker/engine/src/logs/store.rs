@@ -159,6 +159,10 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.max_open_files = shard.info().shard_open_segments;
     store.cache_bytes = usize::try_from(shard.info().shard_cache_bytes()).unwrap_or(usize::MAX);
     store.journal.uses_chunks = store.cache_bytes >= 64 * storage::disk::CHUNK_BYTES;
+    if shard.info().file_access == storage::disk::FileAccess::Direct {
+        let own = storage::store::Device::new(1, None);
+        store.journal.pipelining = store.device.as_deref().unwrap_or(&own).pipelining();
+    }
     store.index_cache_bytes = shard.info().shard_index_cache_bytes();
     store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();
     store.low_space_bytes = config.low_space_bytes.0;

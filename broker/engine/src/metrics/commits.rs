@@ -1,31 +1,21 @@
 //! How long the journal's commits take.
 
-use std::cell::{Cell, RefCell};
-use std::time::Instant;
+use std::cell::RefCell;
 
 use broker_runtime::metrics::{Histogram, Samples};
 use storage::store::CommitEvent;
 
-/// One shard's commits. They are written one at a time.
+/// One shard's commits.
 #[derive(Debug, Default)]
 pub struct CommitMetrics {
-    /// Since when one is being written.
-    begun: Cell<Option<Instant>>,
     took: RefCell<Histogram>,
 }
 
 impl CommitMetrics {
     /// Takes note of what the journal has done.
     pub fn note(&self, event: CommitEvent<'_>) {
-        match event {
-            CommitEvent::Readable => self.begun.set(Some(Instant::now())),
-            CommitEvent::Done => {
-                if let Some(begun) = self.begun.take() {
-                    let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-                    self.took.borrow_mut().record(took);
-                }
-            }
-            CommitEvent::Durable(_) => {}
+        if let CommitEvent::Done(latency) = event {
+            self.took.borrow_mut().record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
         }
     }
 
@@ -53,11 +43,11 @@ mod tests {
     #[test]
     fn a_commit_counts_once_it_is_done() {
         let commits = CommitMetrics::default();
-        for event in [CommitEvent::Done, CommitEvent::Readable, CommitEvent::Durable(&[])] {
+        for event in [CommitEvent::Readable, CommitEvent::Durable(&[])] {
             commits.note(event);
         }
-        assert_eq!(commits.took.borrow().count(), 0, "one began before this listened, one goes on");
-        commits.note(CommitEvent::Done);
+        assert_eq!(commits.took.borrow().count(), 0);
+        commits.note(CommitEvent::Done(std::time::Duration::from_millis(1)));
         assert_eq!(commits.took.borrow().count(), 1);
         let mut samples = Samples::default();
         commits.collect("3", &mut samples);

@@ -2,7 +2,15 @@
 
 use super::harness::*;
 use crate::disk::sim::{SimDisk, SimOp, Survival};
-use std::{cell::RefCell, rc::Rc};
+use crate::journal::{Durability, JournalConfig, Pipelining};
+use futures::{
+    FutureExt,
+    future::{pending, ready},
+};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
 
 const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::AnySubset, Survival::Everything];
 
@@ -108,4 +116,40 @@ fn a_disk_error_in_any_operation_is_final_and_takes_nothing_that_was_acknowledge
             }
         }
     }
+}
+
+#[test]
+fn the_sweeps_reach_pipelined_commits() {
+    let model = SharedModel::default();
+    live(&SimDisk::new(1), &model, Load { rounds: 100, ..load(2, 0) }).unwrap().unwrap();
+    assert!(model.borrow().overlapped > 0);
+}
+
+#[test]
+fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_survive_alone() {
+    let (disk, model) = (SimDisk::new(1), SharedModel::default());
+    let (paced, shared) = (disk.clone(), model.clone());
+    let pipelined = JournalConfig { pipelining: Pipelining::Always, ..config() };
+    with_journal(&disk, pipelined, &model, |journal, _| async move {
+        let is_first = Cell::new(true);
+        paced.set_pace(move |op| match op == SimOp::Write && is_first.replace(false) {
+            true => pending().boxed_local(),
+            false => ready(()).boxed_local(),
+        });
+        for offset in 0..3 {
+            append(&journal, &shared, batch_of(partition(0), offset), Durability::Sync, &[7; 100]).unwrap();
+            for _ in 0..20 {
+                yield_now().await;
+            }
+        }
+    })
+    .unwrap();
+    assert_eq!(model.borrow().last_commit.as_ref().unwrap().seq.0, 2);
+    assert_eq!(model.borrow().done, []);
+    let disk = disk.crash(Survival::Nothing, 1);
+    let has_payload = |content: Vec<u8>| content.windows(50).any(|bytes| bytes == [7; 50]);
+    assert!(journal_files(&disk).iter().any(|path| has_payload(disk.content(path).unwrap())));
+    assert_eq!(verify(&disk, &model).unwrap(), []);
+    live(&disk, &model, Load { rounds: 1, ..load(1, 0) }).unwrap().unwrap();
+    verify(&disk.crash(Survival::Nothing, 1), &model).unwrap();
 }

@@ -6,7 +6,7 @@ use crate::{
     disk::{Disk, sim::SimDisk},
     journal::{
         AddedEntry, Commit, CommitSeq, Durability, EntryHeader, EntryKind, Journal, JournalConfig,
-        JournalEvent, Scan,
+        JournalEvent, Pipelining, Scan,
     },
 };
 use futures::{executor::LocalPool, task::LocalSpawnExt};
@@ -65,6 +65,8 @@ pub struct Model {
     pub guaranteed: CommitSeq,
     /// All commits up to here need not be in the journal any more.
     pub released: CommitSeq,
+    /// Commits whose successor started before they were done.
+    pub overlapped: usize,
     pub done: Vec<CommitSeq>,
     pub failed: Option<DiskError>,
     pub last_commit: Option<Commit>,
@@ -77,7 +79,9 @@ impl Model {
         match event {
             JournalEvent::Started(commit) => self.last_commit = Some(commit),
             JournalEvent::Done(commit) => {
-                assert_eq!(Some(commit.seq), self.last_commit.as_ref().map(|started| started.seq));
+                let newest = self.last_commit.as_ref().unwrap().seq;
+                assert!([commit.seq, commit.seq.next()].contains(&newest));
+                self.overlapped += usize::from(newest > commit.seq);
                 if commit.durability == Durability::Sync {
                     self.guaranteed = commit.seq;
                 }
@@ -277,10 +281,13 @@ pub async fn run_load(journal: Journal<SimDisk>, model: SharedModel, load: Load)
     Ok(())
 }
 
-/// One life of a journal under load. The outer error is a broken promise, the inner one is the end of the journal.
+/// One life of a journal under load, pipelined for half of the seeds. The outer error is a broken promise, the inner one is the end of the journal.
 pub fn live(disk: &SimDisk, model: &SharedModel, load: Load) -> Result<Result<(), JournalError>, String> {
     let shared = model.clone();
-    with_journal(disk, config(), model, move |journal, _| run_load(journal, shared, load))
+    let pipelining = if load.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
+    with_journal(disk, JournalConfig { pipelining, ..config() }, model, move |journal, _| {
+        run_load(journal, shared, load)
+    })
 }
 
 /// The only check, without a life after it.

@@ -120,6 +120,9 @@ impl Logs {
             config.large_batch_bytes = [600, 256 << 10][(disk_seed >> 3) as usize % 2];
         }
         config.retains_eagerly = (disk_seed >> 6).is_multiple_of(2);
+        if (disk_seed >> 7).is_multiple_of(2) {
+            config.journal.pipelining = storage::journal::Pipelining::Always;
+        }
         config.round_logs = [1, 2, 512, 512][(disk_seed >> 4) as usize % 4];
         Logs {
             disk: SimDisk::new(disk_seed),

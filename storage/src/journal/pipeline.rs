@@ -1,0 +1,90 @@
+//! Decides when a commit may begin while the previous one is in flight.
+//!
+//! With one commit at a time, an entry waits for half of the previous commit on average, and then for its own. Two
+//! staggered commits halve that wait, but double the IOPS, so they are used only while they do not slow the disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::window::{Sampler, Window};
+
+pub(crate) const COMMITS_IN_FLIGHT_MAX: usize = 2;
+/// On a faster disk, the gain is not worth the CPU time of twice the commits.
+const LATENCY_MIN: Duration = Duration::from_micros(750);
+/// Larger commits are slow because of their size.
+const COMMIT_BYTES_MAX: usize = 64 << 10;
+
+/// Whether two synced commits may be in flight.
+#[derive(Clone, Debug)]
+pub enum Pipelining {
+    /// Required for buffered files: a writeback error is reported to only one of two concurrent syncs.
+    Off,
+    /// While the disk's latency is high, and does not rise with the second commit.
+    Adaptive(Arc<Window>),
+    /// For tests.
+    Always,
+}
+
+pub(super) struct Pipeline {
+    sampler: Option<Sampler>,
+    is_forced: bool,
+}
+
+impl Pipeline {
+    pub fn new(pipelining: &Pipelining) -> Self {
+        let sampler = match pipelining {
+            Pipelining::Adaptive(window) => Some(Sampler::new(Arc::clone(window))),
+            Pipelining::Off | Pipelining::Always => None,
+        };
+        Pipeline { sampler, is_forced: matches!(pipelining, Pipelining::Always) }
+    }
+
+    /// How long a commit of `bytes` has to be in flight before the next may begin; `None` if that must wait for its end.
+    pub fn stagger(&self, bytes: usize) -> Option<Duration> {
+        match &self.sampler {
+            // Less than half, because there is no timer: the next entry after this time starts the commit.
+            Some(sampler) => {
+                (sampler.size() > 1 && is_latency_bound(sampler, bytes)).then(|| sampler.baseline() * 2 / 5)
+            }
+            None => self.is_forced.then_some(Duration::ZERO),
+        }
+    }
+
+    /// `has_successor` says whether entries were added while the commit was in flight.
+    pub fn note_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
+        if let Some(sampler) = &mut self.sampler {
+            sampler.note_commit(latency, has_successor && is_latency_bound(sampler, bytes));
+        }
+    }
+}
+
+fn is_latency_bound(sampler: &Sampler, bytes: usize) -> bool {
+    sampler.baseline() >= LATENCY_MIN && bytes <= COMMIT_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_small_commits_on_a_slow_disk_with_spare_iops_are_pipelined() {
+        for (bytes, latency_us, expected_percent) in [
+            (4096, [1000, 1100], 99),
+            (4096, [1000, 2000], 0),
+            (4096, [200, 200], 0),
+            (1 << 20, [1000, 1000], 0),
+        ] {
+            let mut pipeline = Pipeline::new(&Pipelining::Adaptive(Window::new(COMMITS_IN_FLIGHT_MAX, 1)));
+            let pipelined = (0..20_000).filter(|_| {
+                let is_pipelined = pipeline.stagger(bytes).is_some();
+                pipeline.note_commit(
+                    bytes,
+                    Duration::from_micros(latency_us[usize::from(is_pipelined)]),
+                    true,
+                );
+                is_pipelined
+            });
+            assert_eq!(pipelined.count() / 200, expected_percent, "{bytes} bytes, {latency_us:?}");
+        }
+    }
+}
