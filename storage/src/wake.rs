@@ -201,10 +201,6 @@ impl ByteGate {
         ByteGateGuard { gate: self, bytes }
     }
 
-    pub fn has_queue(&self) -> bool {
-        !self.waiting.borrow().is_empty()
-    }
-
     fn has_room(&self, bytes: usize) -> bool {
         self.used.get() == 0 || self.used.get() + bytes <= self.limit.get()
     }

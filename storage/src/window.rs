@@ -14,6 +14,8 @@ use std::time::Duration;
 const SAMPLE_COMMITS: usize = 15;
 /// Samples per shard. It keeps failed attempts out of the p99.
 const BACKOFF_MAX: usize = 256;
+/// After this many samples, the baseline is measured again: the load may have become lighter.
+const BASELINE_SAMPLES_MAX: usize = 512;
 
 /// A limit on concurrency that follows the latency of commits.
 #[derive(Debug)]
@@ -39,14 +41,18 @@ impl Window {
         Arc::new(Window { size: AtomicUsize::new(1), size_max, shards, history: Mutex::default() })
     }
 
-    fn resize(&self, sample: &Sample, is_delayed: bool) {
+    fn resize(&self, sample: &Sample, median: Duration, baseline: Option<Duration>) {
         let history = &mut *self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let mut size = sample.size;
         if self.size.load(Relaxed) != size {
             return;
         }
+        let Some(baseline) = baseline else {
+            history.hold = 2 * self.shards;
+            return self.size.store(1, Relaxed);
+        };
         history.unused = if sample.with_demand == 0 { history.unused + 1 } else { 0 };
-        if is_delayed {
+        if median > baseline + baseline / 4 {
             let backoff = history.failure.map_or(4, |(_, backoff)| (4 * backoff).min(BACKOFF_MAX));
             (history.failure, history.hold) = (Some((size, backoff)), backoff * self.shards);
             size /= 2;
@@ -82,18 +88,20 @@ pub(crate) struct Sampler {
     window: Arc<Window>,
     sample: Sample,
     baseline: Duration,
+    /// For how many more samples it is valid.
+    baseline_samples: usize,
 }
 
 impl Sampler {
     pub fn new(window: Arc<Window>) -> Self {
-        Sampler { window, sample: Sample::default(), baseline: Duration::ZERO }
+        Sampler { window, sample: Sample::default(), baseline: Duration::ZERO, baseline_samples: 0 }
     }
 
     pub fn size(&self) -> usize {
         self.window.size.load(Relaxed)
     }
 
-    /// The last median at size 1. Until there is one it is zero, which shrinks the window to that size.
+    /// The last median at size 1, or zero.
     pub fn baseline(&self) -> Duration {
         self.baseline
     }
@@ -110,9 +118,10 @@ impl Sampler {
         if sample.commits == SAMPLE_COMMITS {
             let median = *sample.latencies.select_nth_unstable(SAMPLE_COMMITS / 2).1;
             if size == 1 {
-                self.baseline = median;
+                (self.baseline, self.baseline_samples) = (median, BASELINE_SAMPLES_MAX);
             }
-            self.window.resize(sample, median > self.baseline + self.baseline / 4);
+            self.window.resize(sample, median, (self.baseline_samples > 0).then_some(self.baseline));
+            self.baseline_samples = self.baseline_samples.saturating_sub(1);
         }
     }
 }
@@ -149,6 +158,14 @@ mod tests {
                 assert_eq!([25, 99].map(|percent| sizes[sizes.len() * percent / 100]), [parallelism; 2]);
             }
         }
+    }
+
+    #[test]
+    fn the_baseline_of_a_heavier_load_expires() {
+        let mut samplers = samplers(1);
+        (0..1000).for_each(|_| samplers[0].note_commit(Duration::from_secs(1), true));
+        assert_eq!(samplers[0].size(), 16);
+        assert_eq!(sizes(&mut samplers, 1, true)[10_000], 1);
     }
 
     #[test]

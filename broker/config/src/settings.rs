@@ -244,7 +244,7 @@ settings! {
     /// saturated. With "always", busy partitions write directly to their segments. "off" writes them twice.
     journal_bypass: JournalBypass = JournalBypass::Auto;
     /// Segment reads, and background writes, that the shards on one disk may have in flight while producers are
-    /// active. Higher values favor lagging consumers over produce latency. 0: adapts to the latency of commits.
+    /// active. Each shard uses at most 256 KiB of it. 0: adapts to the latency of commits, up to 4 MiB per shard.
     disk_background_io_bytes: ByteSize = ByteSize(0);
     /// Free disk space below which produce requests are rejected. Fetch requests are still served.
     /// The default is at most one eighth of the volume.

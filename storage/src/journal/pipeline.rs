@@ -69,10 +69,10 @@ mod tests {
     #[test]
     fn only_small_commits_on_a_slow_disk_with_spare_iops_are_pipelined() {
         for (bytes, latency_us, expected_percent) in [
-            (4096, [1000, 1100], 99),
-            (4096, [1000, 2000], 0),
-            (4096, [200, 200], 0),
-            (1 << 20, [1000, 1000], 0),
+            (4096, [1000, 1100], 98..100),
+            (4096, [1000, 2000], 0..1),
+            (4096, [200, 200], 0..1),
+            (1 << 20, [1000, 1000], 0..1),
         ] {
             let mut pipeline = Pipeline::new(&Pipelining::Adaptive(Window::new(COMMITS_IN_FLIGHT_MAX, 1)));
             let pipelined = (0..20_000).filter(|_| {
@@ -84,7 +84,7 @@ mod tests {
                 );
                 is_pipelined
             });
-            assert_eq!(pipelined.count() / 200, expected_percent, "{bytes} bytes, {latency_us:?}");
+            assert!(expected_percent.contains(&(pipelined.count() / 200)), "{bytes} bytes, {latency_us:?}");
         }
     }
 }

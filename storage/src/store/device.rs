@@ -29,6 +29,8 @@ pub struct Device {
     pub(super) reservations: Arc<VolumeReservations>,
     /// Multiplies the limits on background I/O, unless they are configured.
     pub(super) window: Arc<Window>,
+    /// Each background operation holds a clone while it waits.
+    pub(super) waiters: Arc<()>,
     /// The commits that each shard may have in flight.
     commits: Arc<Window>,
     /// One permit per byte, divided by the window's size.
@@ -51,6 +53,7 @@ impl Device {
             reservations: Arc::default(),
             window: Window::new(limit_bytes.map_or(WINDOW_BYTES_MAX / WINDOW_BYTES_MIN, |_| 1), shards),
             commits: Window::new(COMMITS_IN_FLIGHT_MAX, shards),
+            waiters: Arc::default(),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
             rounds: Semaphore::new(1),

@@ -34,7 +34,9 @@ pub(crate) struct DiskGates {
     /// Sizes both while commits are frequent.
     window: RefCell<Sampler>,
     commits_lately: CommitsLately,
-    device: Option<Arc<Device>>,
+    device: Arc<Device>,
+    /// Whether the permits of the device apply.
+    is_shared: bool,
     /// Whether the device counts this shard as committing.
     is_counted: Cell<bool>,
     is_pressed: Cell<bool>,
@@ -59,13 +61,15 @@ impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
 
 impl DiskGates {
     pub fn new(device: Option<Arc<Device>>) -> Self {
-        let window = device.as_ref().map_or_else(|| Device::new(1, None).window, |it| Arc::clone(&it.window));
+        let (is_shared, device) =
+            (device.is_some(), device.unwrap_or_else(|| Arc::new(Device::new(1, None))));
         Self {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES),
-            window: RefCell::new(Sampler::new(window)),
+            window: RefCell::new(Sampler::new(Arc::clone(&device.window))),
             commits_lately: CommitsLately::default(),
             device,
+            is_shared,
             is_counted: Cell::default(),
             is_pressed: Cell::default(),
             is_closed: Cell::default(),
@@ -74,8 +78,13 @@ impl DiskGates {
         }
     }
 
+    /// How many times the minimum of background I/O may be in flight beside commits.
+    pub fn window_size(&self) -> usize {
+        self.window.borrow().size()
+    }
+
     fn window_bytes(&self) -> usize {
-        WINDOW_BYTES_MIN * self.window.borrow().size()
+        WINDOW_BYTES_MIN * self.window_size()
     }
 
     /// Waits until `bytes` may be read from a segment.
@@ -84,12 +93,15 @@ impl DiskGates {
         if self.busy_device().is_some() {
             self.reads.set_limit(self.window_bytes());
         }
+        let _waiting = Arc::clone(&self.device.waiters);
         let shard = self.reads.enter(bytes).await;
         IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
     }
 
     /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
     pub async fn write(&self, bytes: usize) -> IoPermit<'_> {
+        // Under pressure, writes ignore the window, and would make a high latency its baseline.
+        let _waiting = (!self.is_pressed.get()).then(|| Arc::clone(&self.device.waiters));
         let shard = self.writes.enter(bytes).await;
         let device = self.device_permit(|device| &device.writes, bytes, || self.is_pressed.get()).await;
         IoPermit { _shard: shard, _device: device }
@@ -109,13 +121,13 @@ impl DiskGates {
         let (device, deadline) = (self.busy_device()?, self.ticks.get() + DEVICE_TIMEOUT_TICKS);
         let urgent =
             self.changed.wait_until(|| is_urgent() || self.is_closed.get() || self.ticks.get() >= deadline);
-        let permits = bytes.div_ceil(self.window.borrow().size()).min(WINDOW_BYTES_MIN);
+        let permits = bytes.div_ceil(self.window_size()).min(WINDOW_BYTES_MIN);
         acquire_unless(limit(device), permits as u32, urgent).await
     }
 
     /// The shared disk, while any of its shards commits frequently.
     fn busy_device(&self) -> Option<&Device> {
-        self.device.as_deref().filter(|device| device.expects_commit())
+        (self.is_shared && self.device.expects_commit()).then_some(&self.device)
     }
 
     /// The store is closing or has failed, so there may be no more ticks: nothing waits for other shards from now on.
@@ -126,10 +138,9 @@ impl DiskGates {
     }
 
     fn report_commits(&self) {
-        let Some(device) = &self.device else { return };
         let is_committing = self.commits_lately.are_many() && !self.is_closed.get();
         if self.is_counted.replace(is_committing) != is_committing {
-            device.committing_changed(is_committing);
+            self.device.committing_changed(is_committing);
         }
     }
 
@@ -142,8 +153,7 @@ impl DiskGates {
 
     /// A commit is done.
     pub fn commit_ended(&self, latency: Duration) {
-        // Under pressure, writes ignore the window, and would make a high latency the baseline.
-        let has_queue = !self.is_pressed.get() && (self.reads.has_queue() || self.writes.has_queue());
+        let has_queue = !self.is_pressed.get() && Arc::strong_count(&self.device.waiters) > 1;
         self.window.borrow_mut().note_commit(latency, has_queue);
         self.widen_reads();
     }
@@ -244,12 +254,13 @@ mod tests {
     #[test]
     fn reads_that_do_not_delay_commits_get_a_larger_window_unless_the_limit_is_set() {
         for limit_bytes in [None, Some(WINDOW_BYTES_MIN)] {
-            let gates = DiskGates::new(Some(Arc::new(Device::new(2, limit_bytes))));
+            let device = Arc::new(Device::new(2, limit_bytes));
+            let [gates, reading] = [(); 2].map(|()| DiskGates::new(Some(device.clone())));
             let commit = |_| {
                 gates.commit_began();
                 gates.commit_ended(Duration::from_millis(1));
             };
-            let read = || gates.read(WINDOW_BYTES_MIN);
+            let read = || reading.read(WINDOW_BYTES_MIN);
             (0..MANY_COMMITS).for_each(commit);
             let mut reads = [read(), read()].map(Box::pin);
             let permits = reads.each_mut().map(FutureExt::now_or_never);

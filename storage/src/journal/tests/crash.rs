@@ -137,7 +137,8 @@ fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_surv
             false => ready(()).boxed_local(),
         });
         for offset in 0..3 {
-            append(&journal, &shared, batch_of(partition(0), offset), Durability::Sync, &[7; 100]).unwrap();
+            let _ = append(&journal, &shared, batch_of(partition(0), offset), Durability::Sync, &[7; 100])
+                .unwrap();
             for _ in 0..20 {
                 yield_now().await;
             }
