@@ -7,9 +7,9 @@
 //! ```text
 //! header
 //!   0   8  magic "RETAINED"
-//!   8   4  version (1)
+//!   8   4  version (2)
 //!  12   4  number of spans
-//!  16   4  checksum of "retained.<generation>.<shard>" followed by the spans
+//!  16   4  checksum of "retained.<generation>.<shard>" followed by the spans; in version 1, of the spans
 //!  20   4  checksum of bytes 0..20
 //! spans
 //!   0  16  topic id
@@ -50,7 +50,7 @@ pub(super) const DIRECTORY: &str = "retained";
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_ENDING: &str = ".lost";
 const MAGIC: [u8; 8] = *b"RETAINED";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FileKind {
@@ -95,7 +95,7 @@ impl RawHeader {
     fn parse(index: &[u8]) -> Option<(&Self, &[u8])> {
         Self::ref_from_prefix(index).ok().filter(|(header, _)| {
             header.magic == MAGIC
-                && header.version == VERSION
+                && (1..=VERSION).contains(&header.version.get())
                 && header.checksum == header.computed_checksum()
         })
     }
@@ -237,6 +237,7 @@ pub(super) fn parse_index(
 ) -> Option<Vec<(TopicIdPartition, Span)>> {
     let (header, rest) = RawHeader::parse(index)?;
     let (raw, _) = <[RawSpan]>::ref_from_prefix_with_elems(rest, header.span_count.get() as usize).ok()?;
+    let owner = if header.version == 1 { "" } else { owner };
     if header.spans_checksum != spans_checksum(owner, raw) {
         return None;
     }
@@ -336,6 +337,16 @@ mod tests {
             prop_assert_eq!(read(&index[..at]), None);
             index[at] ^= flipped;
             prop_assert_eq!(read(&index), None);
+        }
+
+        #[test]
+        fn only_an_index_of_version_1_has_no_owner(span in new_span()) {
+            let mut index = encode_index("", &[span]);
+            prop_assert_eq!(read(&index), None);
+            index[8] = 1;
+            let checksum = crc32c::crc32c(&index[..20]);
+            index[20..24].copy_from_slice(&checksum.to_le_bytes());
+            prop_assert_eq!(read(&index).map(|spans| spans.len()), Some(1));
         }
 
         #[test]
