@@ -429,6 +429,19 @@ impl<D: Disk> Retained<D> {
         self.disk.sync_dir(directory).await
     }
 
+    /// Lists a partition's spans in its directory, so that tools find them in the files that are [kept](Self::keep).
+    pub async fn list_kept_spans(&self, id: TopicIdPartition, directory: &Path) -> Result<(), StorageError> {
+        let line = |span| format!("{}{}\n", format::kept_span_prefix(&self.name(), &span), span.bytes);
+        let lines: String = self.table().spans(id, Place::MIN..Place::MAX).map(line).collect();
+        match write_file(&self.disk, &directory.join(format::KEPT_SPANS_FILE), lines.as_bytes()).await {
+            Err(StorageError::Disk(error)) if error.is_out_of_space() || error.is_not_found() => {
+                tracing::warn!(%error, "cannot list the retained batches of a partition that is set aside");
+                Ok(())
+            }
+            written => written,
+        }
+    }
+
     /// Identifies the shard and its generation among the files that are [kept](Self::keep).
     pub fn name(&self) -> String {
         format::owner_name(&self.shard_dir)

@@ -34,6 +34,12 @@
 //!  36  12  from this segment (8) and position (4)
 //!  48  12  to this one, exclusively
 //! ```
+//!
+//! A partition that is set aside with holes has a text file `kept-spans`, which lists its spans in `strays/`:
+//!
+//! ```text
+//! retained.<generation>.<shard> <file> <segment> <position> <length>
+//! ```
 
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
@@ -49,6 +55,7 @@ pub(super) const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_ENDING: &str = ".lost";
+pub(super) const KEPT_SPANS_FILE: &str = "kept-spans";
 const MAGIC: [u8; 8] = *b"RETAINED";
 const VERSION: u32 = 2;
 
@@ -195,6 +202,11 @@ pub(crate) struct NewSpan {
 pub(super) fn owner_name(shard_dir: &Path) -> String {
     let from_end = |index| shard_dir.iter().nth_back(index).unwrap_or_default().display();
     format!("{DIRECTORY}.{}.{}", from_end(1), from_end(0))
+}
+
+/// A span's line in [`KEPT_SPANS_FILE`], without its length.
+pub(super) fn kept_span_prefix(owner: &str, span: &Span) -> String {
+    format!("{owner} {} {} {} ", span.file, span.start.segment.0, span.start.position)
 }
 
 fn spans_checksum(owner: &str, spans: &[RawSpan]) -> u32 {

@@ -6,14 +6,11 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use protocol::records::{BATCH_HEADER_BYTES, BatchView};
-
-use super::format::{self, DIRECTORY, FileKind, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, DIRECTORY, FileKind, KEPT_SPANS_FILE, LOST_ENDING, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
 use super::table::{FileNumber, Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::partition::directory::{METADATA_FILE, parse_metadata};
-use crate::partition::scan::batch_size_at;
 use crate::partition::segment::parse_file_name;
 use crate::record_log::decode_file;
 use crate::store::strays::STRAYS;
@@ -68,18 +65,18 @@ impl SegmentFile {
         // First, because a span that a running broker drains meanwhile ends only after it has been copied.
         let mut spans = Vec::new();
         if let Some((sources, id, segment)) = identify(&path.canonicalize()?) {
+            let kept = fs::read_to_string(path.with_file_name(KEPT_SPANS_FILE)).unwrap_or_default();
             for source in sources {
                 let table = load(&source, id)?;
-                spans.extend(table.spans(id, Place::segment(segment)).map(|span| (span, source.clone())));
+                let live = table.spans(id, Place::segment(segment)).filter_map(|span| match source {
+                    Source::Shard(_) => Some(span),
+                    Source::Strays(_) => kept_part(&kept, &source, span),
+                });
+                spans.extend(live.map(|span| (span, source.clone())));
             }
         }
         spans.sort_by_key(|(span, _)| span.start);
-        let (file, mut intact_end) = (File::open(path)?, 0);
-        // Without tombstones, only the segment shows whether a span has been drained or overwritten.
-        spans.retain(|(span, source)| {
-            matches!(source, Source::Shard(_)) || fills_hole(&file, span, &mut intact_end)
-        });
-        Ok(SegmentFile { file, spans, position: 0, loaded: None })
+        Ok(SegmentFile { file: File::open(path)?, spans, position: 0, loaded: None })
     }
 
     /// The segment's length in bytes.
@@ -148,27 +145,11 @@ impl Seek for SegmentFile {
     }
 }
 
-/// Whether the segment lacks a batch within `span`. Advances `position`, the start of a batch, past the span.
-fn fills_hole(segment: &File, span: &Span, position: &mut u64) -> bool {
-    let intact_bytes_at = |at: u64| {
-        let size = batch_size_at(&read_range(segment, at..at + BATCH_HEADER_BYTES as u64).ok()?)? as u64;
-        let bytes = read_range(segment, at..at + size).ok()?;
-        let batch = BatchView::parse(&bytes).and_then(|batch| batch.checked()).ok()?;
-        // The holes of a recycled file hold older batches.
-        (batch.base_offset() >= span.start.segment.0).then_some(size)
-    };
-    let Range { start, end } = span.range();
-    while *position < end {
-        match intact_bytes_at(*position) {
-            Some(bytes) => *position += bytes,
-            None if *position < start => *position = start,
-            None => {
-                *position = end;
-                return true;
-            }
-        }
-    }
-    false
+/// What `kept`, the content of [`KEPT_SPANS_FILE`], has of a span. The rest was drained or truncated.
+fn kept_part(kept: &str, source: &Source, span: Span) -> Option<Span> {
+    let prefix = format::kept_span_prefix(&source.owner(), &span);
+    let bytes = kept.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())?;
+    Some(Span { bytes: span.bytes.min(bytes), ..span })
 }
 
 /// The sources, the partition and the base offset of `TOPIC-PARTITION/OFFSET.log` in `topics/` or `strays/NUMBER/`.

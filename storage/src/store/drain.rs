@@ -299,7 +299,10 @@ impl<D: Disk> LogInner<D> {
     /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the retained files in `strays/` instead.
     pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
         match self.drain(Place::MIN..Place::MAX).await {
-            Err(error) if error.is_out_of_space() => self.keep_spans(Place::MIN..Place::MAX).await,
+            Err(error) if error.is_out_of_space() => {
+                self.shared.retained.list_kept_spans(self.id, &self.directory()).await?;
+                self.keep_spans(Place::MIN..Place::MAX).await
+            }
             drained => drained,
         }
     }

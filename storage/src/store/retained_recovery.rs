@@ -117,6 +117,9 @@ impl<D: Disk> Shared<D> {
         set_aside.extend(present);
         match self.copy_spans(retained, &kept, &set_aside).await {
             Err(error) if error.is_out_of_space() => {
+                for (id, directory) in kept.iter().filter_map(|id| set_aside.get_key_value(id)) {
+                    retained.list_kept_spans(*id, directory).await?;
+                }
                 self.copy_spans(retained, &kept, &Directories::new()).await?
             }
             copied => copied?,

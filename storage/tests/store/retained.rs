@@ -425,9 +425,6 @@ fn tools_do_not_read_truncated_batches_into_a_complete_stray() {
     topic.disk.set_free_space(1000);
     topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[1].id())).unwrap();
     topic.disk.set_free_space(1 << 40);
-    topic.tick(1000);
-    topic.specs.truncate(1);
-    topic.produce(100, 100);
     topic.run.pool.run_until(topic.run.store.set_aside_partition(&topic.specs[0].id())).unwrap();
     let mut paths = files(&topic.disk, "/data/strays", "log");
     paths.retain(|path| path.parent().unwrap().ends_with("orders-0"));
