@@ -195,11 +195,7 @@ impl<D: Disk> Retained<D> {
                 && a.end <= b.start
                 && (access == Access::Blocks || b.start - a.end <= GAP_BYTES_MAX)
         };
-        let at_once = if access == Access::Blocks && self.gates.expects_commit() {
-            self.gates.window_size().min(READS_AT_ONCE)
-        } else {
-            READS_AT_ONCE
-        };
+        let at_once = if access == Access::Blocks && self.gates.expects_commit() { 1 } else { READS_AT_ONCE };
         let read = async |group: &[Part]| {
             self.read_range(file, group[0].0.start..group[group.len() - 1].0.end, access).await
         };

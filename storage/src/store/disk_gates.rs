@@ -78,8 +78,7 @@ impl DiskGates {
         }
     }
 
-    /// How many times the minimum of background I/O may be in flight beside commits.
-    pub fn window_size(&self) -> usize {
+    fn window_size(&self) -> usize {
         self.window.borrow().size()
     }
 
