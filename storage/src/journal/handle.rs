@@ -87,6 +87,9 @@ impl<D: Disk> Journal<D> {
         disk.create_dir_all(dir).await?;
         scan::remove_unfinished(&disk, dir).await?;
         let scan = Scan::open(disk.clone(), dir).await?;
+        if let commits @ 1.. = scan.dropped_commits() {
+            tracing::warn!(commits, dir = %dir.display(), "dropping journal commits that follow an incomplete one, as after a power failure");
+        }
         let identity = scan.next_identity(&config);
         let last = scan.last();
         let next_file_seq = FileSeq(scan.max_file_seq().0 + 1);
