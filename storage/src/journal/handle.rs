@@ -275,8 +275,12 @@ impl<D: Disk> Journal<D> {
     /// Syncs what [`Durability::Write`] commits have written so far. For a shell with such topics to call every `flush.ms`; does nothing if there
     /// is nothing to sync.
     pub async fn sync_now(&self) -> Result<(), JournalError> {
-        let synced = writer::sync_written(&self.inner).await;
-        synced.map_err(|error| self.inner.fail(error))
+        writer::sync_written(&self.inner).await.map_err(|error| self.inner.fail(error))?;
+        // The kernel may have reported the error to a concurrent sync instead.
+        match self.inner.progress.ended() {
+            Some(failed @ JournalError::Failed(_)) => Err(failed),
+            _ => Ok(()),
+        }
     }
 
     /// Everything up to `up_to` is in synced segments, so the journal need not keep it. Files that are released as a whole are recycled.
