@@ -594,6 +594,7 @@ fn a_file_from_before_a_change_of_the_number_of_shards_is_set_aside() {
     let [index, data] = [index_of(&old), old].map(|path| topic.disk.content(&path).unwrap());
     let changed = || StoreConfig { shards: 2, ..config() };
     let mut topic = topic.restart(changed(), |_| ());
+    topic.run.pool.run_until(topic.run.store.finish_migration()).unwrap();
     topic.produce(30, 100);
     let new = data_files(&topic.disk)[0].with_file_name(format!("{:020}.data", 1000));
     let mut topic = topic.restart(changed(), |disk| {
