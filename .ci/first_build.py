@@ -1,10 +1,11 @@
-"""Builds what the README's two commands build, and reports the cost. Fails if the tests cannot reuse all of the broker's build."""
+"""Builds what the README's two commands build, and reports the cost. Fails if they compile a library twice."""
 
 import json
 import resource
 import subprocess
 import sys
 import tomllib
+from collections import Counter
 from pathlib import Path
 
 
@@ -31,7 +32,10 @@ def main() -> int:
     rebuilt = sorted(package for name, package in broker.items() if name not in tests)
     if rebuilt:
         print("a dev-dependency changes the features of these, or of what they depend on; enable them for the broker too:", *rebuilt, sep="\n")
-    return bool(rebuilt) or not broker
+    repeated = sorted(package for package, count in Counter(broker.values()).items() if count > 1)
+    if repeated:
+        print("these have other features or another profile in build scripts and macros than in the broker:", *repeated, sep="\n")
+    return bool(rebuilt or repeated) or not broker
 
 
 if __name__ == "__main__":

@@ -1,11 +1,12 @@
 //! Records of TLS: what one core encrypts and decrypts in cache, and how much of that is left when it sends or receives them, too.
 //!
-//! AES-GCM over 16 KiB by the libraries that the broker uses; on each machine the faster one counts, as there.
+//! AES-GCM over 16 KiB by aws-lc, which the broker uses.
 
 use std::io::{self, Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
 use super::tcp;
@@ -37,70 +38,53 @@ pub struct TlsLimit {
     pub receive_and_decrypt_bytes_per_second: f64,
 }
 
-/// A key of either library. Each record has a number of its own, and its tag behind it.
-trait Key: Sync {
-    fn seal(&self, number: u64, record: &mut [u8]) -> Option<()>;
-    fn open(&self, number: u64, record: &mut [u8]) -> Option<()>;
+/// Encrypts records in place. The nonce is the record's number, and the tag follows its content.
+struct Key(LessSafeKey);
+
+impl Key {
+    fn new(algorithm: &'static Algorithm) -> Option<Key> {
+        let key = UnboundKey::new(algorithm, &[7; 32][..algorithm.key_len()]).ok()?;
+        Some(Key(LessSafeKey::new(key)))
+    }
+
+    fn seal(&self, number: u64, record: &mut [u8]) -> Option<()> {
+        let (content, tag) = record.split_at_mut(RECORD_BYTES);
+        let computed = self.0.seal_in_place_separate_tag(nonce(number), Aad::from(HEADER), content).ok()?;
+        tag.copy_from_slice(computed.as_ref());
+        Some(())
+    }
+
+    fn open(&self, number: u64, record: &mut [u8]) -> Option<()> {
+        self.0.open_in_place(nonce(number), Aad::from(HEADER), record).ok().map(|_| ())
+    }
 }
 
-macro_rules! library {
-    ($library:ident) => {
-        mod $library {
-            use $library::aead::{
-                AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
-            };
-
-            use super::{HEADER, Key, RECORD_BYTES};
-
-            pub fn key(cipher: &str) -> Option<Box<dyn Key>> {
-                let ciphers: [(&str, &'static Algorithm); 2] =
-                    [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)];
-                let (_, cipher) = ciphers.into_iter().find(|(name, _)| *name == cipher)?;
-                let key = UnboundKey::new(cipher, &[7; 32][..cipher.key_len()]).ok()?;
-                Some(Box::new(LessSafeKey::new(key)))
-            }
-
-            fn nonce(number: u64) -> Nonce {
-                let mut bytes = [0; NONCE_LEN];
-                bytes[4..].copy_from_slice(&number.to_be_bytes());
-                Nonce::assume_unique_for_key(bytes)
-            }
-
-            impl Key for LessSafeKey {
-                fn seal(&self, number: u64, record: &mut [u8]) -> Option<()> {
-                    let (content, place) = record.split_at_mut(RECORD_BYTES);
-                    let tag = self.seal_in_place_separate_tag(nonce(number), Aad::from(HEADER), content);
-                    place.copy_from_slice(tag.ok()?.as_ref());
-                    Some(())
-                }
-
-                fn open(&self, number: u64, record: &mut [u8]) -> Option<()> {
-                    self.open_in_place(nonce(number), Aad::from(HEADER), record).ok().map(|_| ())
-                }
-            }
-        }
-    };
+fn nonce(number: u64) -> Nonce {
+    let mut bytes = [0; NONCE_LEN];
+    bytes[4..].copy_from_slice(&number.to_be_bytes());
+    Nonce::assume_unique_for_key(bytes)
 }
-library!(aws_lc_rs);
-library!(ring);
 
 /// Measures each cipher, the connection between these cores.
 pub fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
-    ["AES_128_GCM", "AES_256_GCM"].iter().map(|cipher| measure_one(cipher, cores, duration / 8)).collect()
+    let ciphers = [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)];
+    ciphers.into_iter().map(|(name, algorithm)| measure_one(name, algorithm, cores, duration / 6)).collect()
 }
 
-fn measure_one(cipher: &str, cores: (usize, usize), duration: Duration) -> io::Result<TlsLimit> {
-    let measured = [aws_lc_rs::key(cipher), ring::key(cipher)].into_iter().flatten();
-    let measured = measured.filter_map(|key| Some((in_cache(&*key, duration)?, key)));
-    let fastest = measured.max_by(|((one, _), _), ((other, _), _)| one.total_cmp(other));
-    let failed = || io::Error::other(format!("cipher {cipher} is not available"));
-    let ((encrypt, decrypt), key) = fastest.ok_or_else(failed)?;
+fn measure_one(
+    cipher: &str,
+    algorithm: &'static Algorithm,
+    cores: (usize, usize),
+    duration: Duration,
+) -> io::Result<TlsLimit> {
+    let key = Key::new(algorithm).ok_or_else(wrong)?;
+    let (encrypt, decrypt) = in_cache(&key, duration).ok_or_else(wrong)?;
     Ok(TlsLimit {
         cipher: cipher.to_owned(),
         encrypt_bytes_per_second: encrypt,
         decrypt_bytes_per_second: decrypt,
-        encrypt_and_send_bytes_per_second: sending(&*key, cores, duration)?,
-        receive_and_decrypt_bytes_per_second: receiving(&*key, cores, duration)?,
+        encrypt_and_send_bytes_per_second: sending(&key, cores, duration)?,
+        receive_and_decrypt_bytes_per_second: receiving(&key, cores, duration)?,
     })
 }
 
@@ -118,7 +102,7 @@ fn rate(rounds: usize, time: Duration) -> f64 {
 }
 
 /// Bytes per second encrypted, and decrypted.
-fn in_cache(key: &dyn Key, duration: Duration) -> Option<(f64, f64)> {
+fn in_cache(key: &Key, duration: Duration) -> Option<(f64, f64)> {
     let mut records = new_records();
     let (mut sealing, mut opening) = (Duration::ZERO, Duration::ZERO);
     let (start, mut rounds) = (Instant::now(), 0);
@@ -139,7 +123,7 @@ fn wrong() -> io::Error {
 }
 
 /// Bytes per second that the first core encrypts and sends to the other one, which does nothing with them.
-fn sending(key: &dyn Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
@@ -165,7 +149,7 @@ fn sending(key: &dyn Key, cores: (usize, usize), duration: Duration) -> io::Resu
 }
 
 /// Bytes per second that the first core receives from the other one and decrypts.
-fn receiving(key: &dyn Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
+fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     let mut sealed = new_records();
     each(&mut sealed, |number, record| key.seal(number, record)).ok_or_else(wrong)?;
