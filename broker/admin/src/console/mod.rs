@@ -19,13 +19,15 @@ mod transactions;
 mod users;
 mod znodes;
 
-use futures::FutureExt;
+use futures::future::{self, FutureExt, LocalBoxFuture};
 use hyper::Method;
 
 use broker_http::http::{Reply, Request, Response};
 use broker_http::kafka::Operator;
 use broker_http::state::Admin;
 use broker_http::{guard, registry};
+
+type Handler<'a> = LocalBoxFuture<'a, Result<Response, Response>>;
 
 /// Answers a request for something below `/v1/`.
 pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
@@ -85,65 +87,77 @@ async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(),
     guard::admit_to_console(operator.admin, request).await.map(drop)
 }
 
-async fn route(operator: Operator<'_>, request: &mut Request, path: &[&str]) -> Result<Response, Response> {
+/// Each handler is boxed, so that it is compiled as a function of its own, and a request allocates only the state of its handler.
+fn route<'a>(operator: Operator<'a>, request: &'a mut Request, path: &'a [&'a str]) -> Handler<'a> {
+    let done = |outcome| future::ready(outcome).boxed_local();
     let method = request.method.as_str().to_owned();
     match (method.as_str(), path) {
-        ("GET", ["session"]) => Ok(session::describe(operator)),
-        ("POST", ["session"]) => session::open(operator, request),
-        ("DELETE", ["session"]) => Ok(session::close(operator, request)),
-        ("GET", ["permissions"]) => session::permissions(operator, request),
-        ("GET", ["subjects"]) => subjects::list(operator, request).await,
-        ("GET", ["cluster"]) => cluster::overview(operator).await,
-        ("GET", ["history"]) => cluster::history(operator, request).await,
-        ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).await,
-        ("GET", ["brokers", id, "disks"]) => cluster::disks(operator, id).await,
-        ("GET", ["topics"]) => topics::list(operator, request).await,
-        ("POST", ["topics"]) => topics::create(operator, request).await,
-        ("GET", ["topics", topic]) => topics::describe(operator, request, topic).await,
-        ("DELETE", ["topics", topic]) => topics::delete(operator, topic).await,
-        ("POST", ["topics", topic, "partitions"]) => topics::add_partitions(operator, request, topic).await,
-        ("GET", ["topics", topic, "configs"]) => configs::describe_topic(operator, topic).await,
-        ("POST", ["topics", topic, "configs"]) => configs::alter_topic(operator, request, topic).await,
-        ("GET", ["topics", topic, "records"]) => records::list(operator, request, topic).await,
-        ("POST", ["topics", topic, "records"]) => records::produce(operator, request, topic).await,
+        ("GET", ["session"]) => done(Ok(session::describe(operator))),
+        ("POST", ["session"]) => done(session::open(operator, request)),
+        ("DELETE", ["session"]) => done(Ok(session::close(operator, request))),
+        ("GET", ["permissions"]) => done(session::permissions(operator, request)),
+        ("GET", ["subjects"]) => subjects::list(operator, request).boxed_local(),
+        ("GET", ["cluster"]) => cluster::overview(operator).boxed_local(),
+        ("GET", ["history"]) => cluster::history(operator, request).boxed_local(),
+        ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).boxed_local(),
+        ("GET", ["brokers", id, "disks"]) => cluster::disks(operator, id).boxed_local(),
+        ("GET", ["topics"]) => topics::list(operator, request).boxed_local(),
+        ("POST", ["topics"]) => topics::create(operator, request).boxed_local(),
+        ("GET", ["topics", topic]) => topics::describe(operator, request, topic).boxed_local(),
+        ("DELETE", ["topics", topic]) => topics::delete(operator, topic).boxed_local(),
+        ("POST", ["topics", topic, "partitions"]) => {
+            topics::add_partitions(operator, request, topic).boxed_local()
+        }
+        ("GET", ["topics", topic, "configs"]) => configs::describe_topic(operator, topic).boxed_local(),
+        ("POST", ["topics", topic, "configs"]) => {
+            configs::alter_topic(operator, request, topic).boxed_local()
+        }
+        ("GET", ["topics", topic, "records"]) => records::list(operator, request, topic).boxed_local(),
+        ("POST", ["topics", topic, "records"]) => records::produce(operator, request, topic).boxed_local(),
         ("GET", ["topics", topic, "records", partition, offset]) => {
-            records::whole(operator, request, topic, partition, offset).await
+            records::whole(operator, request, topic, partition, offset).boxed_local()
         }
-        ("GET", ["topics", topic, "groups"]) => groups::of_topic(operator, request, topic).await,
-        ("GET", ["groups"]) => groups::list(operator, request).await,
-        ("GET", ["group"]) => groups::describe(operator, request).await,
-        ("DELETE", ["group"]) => groups::delete(operator, request).await,
-        ("GET", ["group", "offsets"]) => groups::offsets::plan(operator, request).await,
-        ("POST", ["group", "offsets"]) => groups::offsets::commit(operator, request).await,
-        ("GET", ["group", "configs"]) => configs::describe_group(operator, request).await,
-        ("POST", ["group", "configs"]) => configs::alter_group(operator, request).await,
-        ("GET", ["quorum"]) => quorum::describe(operator).await,
-        ("GET", ["transactions"]) => transactions::list(operator, request).await,
-        ("POST", ["transaction", "abort"]) => transactions::abort(operator, request).await,
-        ("GET", ["transactions", "hanging"]) => transactions::hanging::list(operator, request).await,
+        ("GET", ["topics", topic, "groups"]) => groups::of_topic(operator, request, topic).boxed_local(),
+        ("GET", ["groups"]) => groups::list(operator, request).boxed_local(),
+        ("GET", ["group"]) => groups::describe(operator, request).boxed_local(),
+        ("DELETE", ["group"]) => groups::delete(operator, request).boxed_local(),
+        ("GET", ["group", "offsets"]) => groups::offsets::plan(operator, request).boxed_local(),
+        ("POST", ["group", "offsets"]) => groups::offsets::commit(operator, request).boxed_local(),
+        ("GET", ["group", "configs"]) => configs::describe_group(operator, request).boxed_local(),
+        ("POST", ["group", "configs"]) => configs::alter_group(operator, request).boxed_local(),
+        ("GET", ["quorum"]) => quorum::describe(operator).boxed_local(),
+        ("GET", ["transactions"]) => transactions::list(operator, request).boxed_local(),
+        ("POST", ["transaction", "abort"]) => transactions::abort(operator, request).boxed_local(),
+        ("GET", ["transactions", "hanging"]) => transactions::hanging::list(operator, request).boxed_local(),
         ("POST", ["transactions", "hanging", "abort"]) => {
-            transactions::hanging::abort(operator, request).await
+            transactions::hanging::abort(operator, request).boxed_local()
         }
-        ("GET", ["users"]) => users::list(operator, request).await,
-        ("POST", ["users"]) => users::set(operator, request).await,
-        ("DELETE", ["user"]) => users::delete(operator, request).await,
-        ("GET", ["quotas"]) => quotas::list(operator, request).await,
-        ("POST", ["quotas"]) => quotas::alter(operator, request).await,
-        ("GET", ["acls"]) => acls::list(operator, request).await,
-        ("POST", ["acls"]) => acls::create(operator, request).await,
-        ("POST", ["acls", "delete"]) => acls::delete(operator, request).await,
-        ("GET", ["client-metrics", "subscriptions"]) => client_metrics::list_subscriptions(operator).await,
+        ("GET", ["users"]) => users::list(operator, request).boxed_local(),
+        ("POST", ["users"]) => users::set(operator, request).boxed_local(),
+        ("DELETE", ["user"]) => users::delete(operator, request).boxed_local(),
+        ("GET", ["quotas"]) => quotas::list(operator, request).boxed_local(),
+        ("POST", ["quotas"]) => quotas::alter(operator, request).boxed_local(),
+        ("GET", ["acls"]) => acls::list(operator, request).boxed_local(),
+        ("POST", ["acls"]) => acls::create(operator, request).boxed_local(),
+        ("POST", ["acls", "delete"]) => acls::delete(operator, request).boxed_local(),
+        ("GET", ["client-metrics", "subscriptions"]) => {
+            client_metrics::list_subscriptions(operator).boxed_local()
+        }
         ("POST", ["client-metrics", "subscriptions"]) => {
-            client_metrics::set_subscription(operator, request).await
+            client_metrics::set_subscription(operator, request).boxed_local()
         }
         ("DELETE", ["client-metrics", "subscription"]) => {
-            client_metrics::delete_subscription(operator, request).await
+            client_metrics::delete_subscription(operator, request).boxed_local()
         }
-        ("GET", ["client-metrics", "instances"]) => client_metrics::list_instances(operator, request).await,
-        ("GET", ["client-metrics", "instances", id]) => client_metrics::describe_instance(operator, id).await,
-        ("GET", ["znodes"]) => znodes::show(operator, request).await,
-        ("POST", ["znodes"]) => znodes::set(operator, request).await,
-        ("DELETE", ["znodes"]) => znodes::delete(operator, request).await,
-        _ => Err(Response::error(404, "no route for this method and path; see docs/http-api.md")),
+        ("GET", ["client-metrics", "instances"]) => {
+            client_metrics::list_instances(operator, request).boxed_local()
+        }
+        ("GET", ["client-metrics", "instances", id]) => {
+            client_metrics::describe_instance(operator, id).boxed_local()
+        }
+        ("GET", ["znodes"]) => znodes::show(operator, request).boxed_local(),
+        ("POST", ["znodes"]) => znodes::set(operator, request).boxed_local(),
+        ("DELETE", ["znodes"]) => znodes::delete(operator, request).boxed_local(),
+        _ => done(Err(Response::error(404, "no route for this method and path; see docs/http-api.md"))),
     }
 }
