@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue};
 use protocol::redact;
+
+use crate::settings::secrets::shown_if_unknown;
 
 /// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
@@ -79,8 +82,14 @@ impl Flags {
     /// The flags of this process. An error, which exits, quotes no secret.
     pub fn of_process() -> Flags {
         Flags::try_parse().unwrap_or_else(|error| {
-            let redacted = redact::usage_error(&error.to_string(), &mut std::env::args_os());
-            let Some(message) = redacted.filter(|_| error.use_stderr()) else { error.exit() };
+            let mut text = error.to_string();
+            if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) {
+                text = text.replace(&format!("'{value}'"), &format!("'{}'", shown_if_unknown(value)));
+            }
+            let message = redact::usage_error(&text, &mut std::env::args_os()).unwrap_or(text);
+            if !error.use_stderr() || message == error.to_string() {
+                error.exit()
+            }
             eprint!("{message}");
             std::process::exit(error.exit_code())
         })

@@ -70,6 +70,12 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
         ("BROKER_REMOTE_ENDPOINT", "https://host/?code=hunter2".to_owned(), "code=[hidden]"),
         ("BROKER_REMOTE_CREDENTIALS", "id:hunter2".to_owned(), "remote_credentials = \"[hidden]\""),
         ("BROKER_ZOOKEEPER_SUPER_DIGEST", "super:hunter2".to_owned(), "digest = \"[hidden]\""),
+        ("--set", "ssl_key_password:hunter2".to_owned(), "'ssl_key_password[hidden]'"),
+        ("--set", "ssl.key.password hunter2=".to_owned(), "ssl.key.password[hidden]"),
+        ("--set", "listener.name.x.ssl.key.password:hunter2==".to_owned(), "password[hidden]"),
+        ("--set", "listener.name.plaintext.ssl.key.password:hunter2==".to_owned(), "password[hidden]"),
+        ("server.properties", "ssl.keystore.passwordhunter2".to_owned(), "ssl.keystore.password[hidden]"),
+        ("--set", "ann:hunter2-password1@host".to_owned(), "'[hidden]@host'"),
         ("--set", PEM.to_owned(), "[hidden]"),
         ("--set", key.trim_end_matches('=').to_owned(), "expected NAME=VALUE"),
     ] {

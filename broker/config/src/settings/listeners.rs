@@ -9,7 +9,7 @@ use coord::config::ConfigType;
 
 use super::Config;
 use super::names::{canonical, find};
-use super::secrets::shown_if_invalid;
+use super::secrets::{shown_if_invalid, shown_if_unknown};
 use crate::values::{HostPort, Value};
 
 /// What is spoken at a listener.
@@ -306,11 +306,13 @@ impl Config {
 
     /// Each setting of a single listener has to belong to exactly one.
     fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
-        let of_none = || format!("listener_name_{key} refers to a listener that is not in listeners");
+        let of_none =
+            |key: &str| format!("listener_name_{key} refers to a listener that is not in listeners");
         let Some((owner, _)) = split_listener_key(key) else {
+            let key = shown_if_unknown(key);
             let settings =
                 listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
-            let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(of_none)?;
+            let setting = settings.min_by_key(|setting| setting.len()).ok_or_else(|| of_none(&key))?;
             return Err(format!(
                 "listener_name_{key}: {setting} cannot be set per listener; the per-listener settings are {}",
                 OF_LISTENERS.join(", ")
@@ -319,7 +321,7 @@ impl Config {
         let owners: Vec<_> = listeners.iter().filter(|listener| canonical(&listener.name) == owner).collect();
         match owners.as_slice() {
             [] if owner.eq_ignore_ascii_case(ZOOKEEPER_LISTENER) => Ok(()),
-            [] => Err(of_none()),
+            [] => Err(of_none(key)),
             [_] => Ok(()),
             [one, other, ..] => Err(format!(
                 "listener_name_{key} is ambiguous between listeners {} and {}; rename one of them",

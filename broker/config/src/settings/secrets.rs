@@ -16,6 +16,14 @@ pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
     if is_secret(name) { HIDDEN.to_owned() } else { redact::rejected(value) }
 }
 
+/// An unknown name, for a message. If it starts with the name of a secret, the rest may be a value that lacks its `=`.
+pub(crate) fn shown_if_unknown(name: &str) -> String {
+    let name = redact::rejected(name);
+    let normalised = name.to_ascii_lowercase().replace(['.', '-'], "_");
+    let end = name.char_indices().map(|(end, _)| end).find(|end| is_secret(&normalised[..*end]));
+    end.map(|end| format!("{}{HIDDEN}", &name[..end])).unwrap_or(name)
+}
+
 impl Config {
     /// Fails if `--print-config` has hidden a part of a value.
     pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {

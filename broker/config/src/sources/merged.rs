@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use coord::config::broker::topic_default_names;
-use protocol::redact;
 
 use super::ConfigError;
 use crate::settings::listeners::{NamedAddresses, SecurityProtocol};
 use crate::settings::names::{canonical, find, normalised};
-use crate::settings::secrets::shown_if_invalid;
+use crate::settings::secrets::{shown_if_invalid, shown_if_unknown};
 use crate::settings::{Config, SETTINGS};
 
 /// The values in force, and their origins.
@@ -85,7 +84,7 @@ impl Merged {
             return Ok(());
         }
         let hint = nearest(&name).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: redact::rejected(key), hint })
+        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: shown_if_unknown(key), hint })
     }
 
     /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address, never a security protocol.

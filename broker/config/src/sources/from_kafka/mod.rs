@@ -31,8 +31,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use protocol::redact;
-
 use self::names::{Group, Matters, OF_IMAGES, REFUSED, Refusal, WITHOUT_MEANING};
 pub use self::zookeeper::{chroot_of, port_of};
 
@@ -42,6 +40,7 @@ use crate::identity;
 use crate::settings::Config;
 use crate::settings::listeners::{host_name, split_listener_key};
 use crate::settings::names::{canonical, find, normalised};
+use crate::settings::secrets::shown_if_unknown;
 
 /// A setting as it was given.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -539,7 +538,7 @@ fn unused(given: &Given, reason: &str) -> Unused {
 
 /// Named as Kafka names it, because that is what the file is in.
 fn unknown(mut given: Given) -> Unused {
-    given.written = redact::rejected(&given.written);
+    given.written = shown_if_unknown(&given.written);
     let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
     let meant = nearest(&given.name).map(|name| format!("; did you mean {}?", kafkas(name)));
     let reason = format!("unknown setting{}", meant.unwrap_or_default());
