@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::{self, LocalBoxStream};
+use futures::{FutureExt, StreamExt};
 use http_body_util::Full;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -22,7 +22,7 @@ const PARAMETERS_MAX: usize = 256;
 
 /// Runs a task on this port's thread. Boxing it spares the build a copy of the task machinery.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
-    tokio::task::spawn_local(futures::FutureExt::boxed_local(task));
+    tokio::task::spawn_local(task.boxed_local());
 }
 
 /// What TLS says about a connection.
@@ -54,10 +54,9 @@ impl Reply {
             }
             Some(Bytes::from(chunk))
         });
-        Reply {
-            response: Response::new(200, content_type, ""),
-            stream: Some(stream::iter(chunks).boxed_local()),
-        }
+        // A fast reader would keep the thread from its other connections.
+        let chunks = stream::iter(chunks).then(|chunk| tokio::task::yield_now().map(|()| chunk));
+        Reply { response: Response::new(200, content_type, ""), stream: Some(chunks.boxed_local()) }
     }
 
     /// Reads a finite stream into the response.
@@ -364,6 +363,14 @@ impl Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_streamed_body_yields_to_other_tasks_before_each_chunk() {
+        let pieces = std::iter::repeat_n("x".repeat(account::FREE_BYTES), 2);
+        let mut chunks = Reply::streamed("text/plain", pieces).stream.unwrap();
+        let is_ready = [(); 4].map(|()| chunks.next().now_or_never().is_some());
+        assert_eq!(is_ready, [false, true, false, true]);
+    }
 
     #[test]
     fn a_query_has_text_numbers_and_flags() {

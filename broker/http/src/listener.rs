@@ -42,6 +42,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(120);
 const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may continue to send a body that was rejected.
 const LINGER: Duration = Duration::from_secs(5);
+/// What may wait in the kernel for a slow reader. Otherwise each would cost megabytes, and the CPU time to generate them.
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const TLS_HANDSHAKE: u8 = 22;
 
 trait Socket: AsyncRead + AsyncWrite + Unpin {}
@@ -148,6 +150,7 @@ impl Listener {
     async fn serve(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
         // The kernel ends the connection of a client that does not take what is sent to it.
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(self.idle_timeout()));
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let _ = stream.set_nodelay(true);
         let (mut socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
         let service = service_fn(|request| {

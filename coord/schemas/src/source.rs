@@ -29,6 +29,11 @@ pub enum Format {
 }
 
 impl Format {
+    /// Whether `text` in this format is a Protobuf file descriptor in base64.
+    pub fn is_descriptor(self, text: &str) -> bool {
+        self == Format::Protobuf && !text.contains([';', '{'])
+    }
+
     /// The value of `schemaType`.
     pub fn name(self) -> &'static str {
         match self {
@@ -60,7 +65,7 @@ pub struct Source {
 impl Source {
     /// Whether the text is a Protobuf file descriptor in base64.
     pub fn is_descriptor(&self) -> bool {
-        self.format == Format::Protobuf && !self.text.contains([';', '{'])
+        self.format.is_descriptor(&self.text)
     }
 }
 

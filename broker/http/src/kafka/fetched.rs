@@ -1,5 +1,6 @@
 //! Fetches whose results outlive the response.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -79,6 +80,9 @@ async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
 }
 
 /// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
+///
+/// `is_queued` is true while the fetch waits for a share of the pool `fetches`. After a timeout, it distinguishes overload from an
+/// unresponsive leader.
 pub async fn fetch(
     operator: Operator<'_>,
     leader: i32,
@@ -86,6 +90,7 @@ pub async fn fetch(
     positions: &[(i32, i64)],
     isolation_level: i8,
     max_wait_ms: i32,
+    is_queued: &Cell<bool>,
 ) -> Result<Vec<Fetched>, ClientError> {
     if max_wait_ms > 0 {
         // A long poll waits without a reservation.
@@ -106,7 +111,10 @@ pub async fn fetch(
         }
     }
     let (tenant, bytes) = (account::tenant().on_node(leader), expected_bytes(operator, topic).await);
-    let reservation = Arc::new(FETCHES.wait(tenant, bytes).await.map_err(no_memory)?);
+    is_queued.set(true);
+    let granted = FETCHES.wait(tenant, bytes).await;
+    is_queued.set(false);
+    let reservation = Arc::new(granted.map_err(no_memory)?);
     let (client, mut reservation) =
         (&operator.fetching_client(Arc::downgrade(&reservation)), Some(reservation));
     let (mut parts, mut fetched) = (vec![positions], Vec::new());

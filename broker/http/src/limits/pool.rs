@@ -126,11 +126,6 @@ impl FairPool {
         shortage
     }
 
-    /// Whether any request of `tenant`, or of its subdivisions, waits for a share.
-    pub(crate) fn has_queue(&self, tenant: Tenant) -> bool {
-        self.lock().waiters.iter().any(|it| it.tenant.key() == tenant.key() && !it.grant.is_closed())
-    }
-
     fn fits(&self, state: &State, tenant: Tenant, amount: usize, held_per_free: usize) -> bool {
         let Some(free) = self.capacity().checked_sub(state.used + amount) else { return false };
         !self.has_reserve || state.held.get(&tenant.key()).unwrap_or(&0) + amount <= held_per_free * free
@@ -324,16 +319,6 @@ impl fmt::Debug for Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_node_that_is_waited_for_has_a_queue() {
-        static POOL: FairPool = FairPool::permits("test", 0);
-        let queues = || [1, 2].map(|node| POOL.has_queue(Tenant::named("a").on_node(node)));
-        let waiting = POOL.take_or_enqueue(Tenant::named("b").on_node(1), 1, HELD_PER_FREE);
-        assert_eq!(queues(), [true, false]);
-        drop(waiting);
-        assert_eq!(queues(), [false, false]);
-    }
 
     #[test]
     fn each_tenant_leaves_a_part_for_the_next() {

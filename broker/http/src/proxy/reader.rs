@@ -1,5 +1,6 @@
 //! Reads committed records from a cursor.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -65,6 +66,14 @@ impl Page {
     fn fail(&mut self, error: Response) {
         self.error = self.error.take().filter(|earlier| !is_transient(earlier)).or(Some(error));
     }
+}
+
+/// One leader's part of a round.
+#[derive(Default)]
+struct LeaderFetch {
+    /// Partitions and offsets.
+    positions: Vec<(i32, i64)>,
+    is_queued: Cell<bool>,
 }
 
 pub struct Reader {
@@ -193,16 +202,17 @@ impl Reader {
     async fn round(&mut self, page: &mut Page, wait: Duration) {
         let mut positions: Vec<(i32, i64)> = self.offsets.clone().into_iter().collect();
         positions.rotate_left(broker_runtime::random_bits() as usize % self.offsets.len());
-        let mut by_leader: BTreeMap<i32, Vec<(i32, i64)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, LeaderFetch> = BTreeMap::new();
         for position in &positions {
             match kafka::require_leader(&self.topic, position.0) {
-                Ok(leader) => by_leader.entry(leader).or_default().push(*position),
+                Ok(leader) => by_leader.entry(leader).or_default().positions.push(*position),
                 Err(error) => page.fail(error),
             }
         }
         let (context, name, mut fetched) = (self.context.clone(), Arc::clone(&self.topic.name), Vec::new());
-        let fetches = by_leader.iter().map(|(leader, some)| {
-            kafka::fetch(context.operator(), *leader, &name, some, READ_COMMITTED, wait.as_millis() as i32)
+        let fetches = by_leader.iter().map(|(leader, LeaderFetch { positions, is_queued })| {
+            let wait_ms = wait.as_millis() as i32;
+            kafka::fetch(context.operator(), *leader, &name, positions, READ_COMMITTED, wait_ms, is_queued)
                 .map(move |outcome| (leader, outcome))
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();
@@ -215,7 +225,7 @@ impl Reader {
                 break;
             }
             next = tokio::time::timeout(STRAGGLER_TIMEOUT, fetches.next()).await.unwrap_or_else(|_| {
-                let is_queued = |leader: &&i32| FETCHES.has_queue(account::tenant().on_node(**leader));
+                let is_queued = |leader: &&i32| by_leader[*leader].is_queued.get();
                 match context.proxy.admin.throttles.remaining(&context.caller) {
                     Some(wait) => page.fail(Response::error(429, quota_exceeded(wait))),
                     None if pending.iter().all(is_queued) => page.was_queued = true,

@@ -15,7 +15,7 @@ use crate::schema_store::{Freshness, Operation};
 
 /// As in Confluent's registry.
 const SCHEMAS_MAX: usize = 1000;
-/// A list with more text is streamed.
+/// A list of versions that take more memory is streamed.
 const STREAM_BYTES_MIN: usize = 256 << 10;
 const PIECE_BYTES: usize = 1 << 10;
 
@@ -45,8 +45,19 @@ fn pieces(version: Arc<Version>, is_strict: bool) -> impl Iterator<Item = String
 impl Call<'_> {
     /// A version, with its schema in the requested `format`.
     pub(super) async fn show(&self, version: &Version) -> Outcome {
+        self.show_as(version, self.query.get("format")).await
+    }
+
+    /// The response to a registration. Clients cache its schema in place of their own, so a descriptor gets a descriptor.
+    pub(super) async fn show_registered(&self, version: &Version, body: &Value) -> Outcome {
+        let is_descriptor = |text: &str| !text.is_empty() && version.schema.format.is_descriptor(text);
+        let default = body["schema"].as_str().is_some_and(is_descriptor).then_some("serialized");
+        self.show_as(version, self.query.get("format").or(default)).await
+    }
+
+    async fn show_as(&self, version: &Version, format: Option<&str>) -> Outcome {
         let (mut json, store) = (version.to_json(), &self.admin.schemas);
-        let operation = match (version.schema.format, self.query.get("format")) {
+        let operation = match (version.schema.format, format) {
             (Format::Protobuf, Some("serialized")) => Operation::Serialize,
             (Format::Avro, Some("resolved")) => Operation::Resolve,
             _ => return Ok(json),
@@ -122,7 +133,7 @@ impl Call<'_> {
             (self.selected(""), self.window()?, self.query.flag("latestOnly"));
         let shown = versions.chunk_by(|a, b| latest_only && a.subject == b.subject).filter_map(<[_]>::last);
         let shown: Vec<_> = shown.skip(offset).take(limit.min(SCHEMAS_MAX)).cloned().collect();
-        if shown.iter().map(|version| version.schema.text.len()).sum::<usize>() < STREAM_BYTES_MIN {
+        if shown.iter().map(|version| version.memory_bytes()).sum::<usize>() < STREAM_BYTES_MIN {
             return Ok(
                 Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
             );

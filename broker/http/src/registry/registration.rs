@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use schemas::registry::{
     Code, Compatibility, Config, Deleted, Error, Fingerprint, Mode, Placement, Schema, Selector, State,
-    Version, subject,
+    Version, object_bytes, subject,
 };
 use schemas::{Format, Invalid, SCHEMA_BYTES_MAX, Source};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use tokio::sync::OnceCell;
 
 use super::call::{Call, Outcome};
 use crate::http::Response;
+use crate::limits::account;
 use crate::schema_store::Inspection;
 
 /// How often a registration starts over because its subject has changed.
@@ -99,6 +100,8 @@ impl Call<'_> {
             }
         }
         let basis = self.admin.schemas.read(|state| Basis::of(state, subject, &schema))?;
+        // The config's metadata and rules are copied once more, into the schema.
+        account::charge(2 * object_bytes(&basis.config))?;
         Ok((schema, basis))
     }
 

@@ -160,7 +160,7 @@ async fn route_current(call: Call<'_>, method: &str, path: &[&str], body: &Value
         }
         ("POST", ["subjects", name]) => call.show(&*call.look_up(&call.subject(name), body).await?).await,
         ("POST", ["subjects", name, "versions"]) => {
-            call.show(&*call.register(&call.subject(name), body).await?).await
+            call.show_registered(&*call.register(&call.subject(name), body).await?, body).await
         }
         ("POST", ["compatibility", "subjects", name, "versions", version @ ..]) if version.len() < 2 => {
             call.check(

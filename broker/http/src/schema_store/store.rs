@@ -1,5 +1,6 @@
 //! This node's copy of the registry. It catches up with the log on demand, and appends by compare-and-set.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
@@ -12,14 +13,16 @@ use broker_runtime::mesh::Outside;
 use broker_server::api::exchange_schema_log;
 use broker_server::shard::Shard;
 use futures::FutureExt;
-use futures::future::{LocalBoxFuture, join};
+use futures::future::{Either, LocalBoxFuture, join, select};
 use protocol::ErrorCode;
 use protocol::messages::{SchemaLogRequest, SchemaLogResponse};
-use schemas::registry::{Code, Error, Position, Record, Replica, State};
+use schemas::registry::{Code, Error, Overflow, Position, Record, Replica, State};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::pool::Pool;
 
+const LOGGER: &str = "broker::admin::server";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const TURN_BACKOFF: Duration = Duration::from_millis(2);
@@ -28,6 +31,7 @@ const RECENT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Limits the writes that lookups of unknown ids cause.
 const PROOF_INTERVAL: Duration = Duration::from_millis(250);
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
+const LOGGED_SUBJECTS: usize = 5;
 const UNPOISONED: &str = "a panic ends the process";
 
 /// How current the copy must be.
@@ -59,8 +63,10 @@ pub struct SchemaStore {
     /// The limit on the size of the state.
     pub memory_bytes_max: usize,
     replica: RwLock<Replica>,
-    /// When the last read that reached the end of the log was sent. It is held while reading.
-    current_at: tokio::sync::Mutex<Option<Instant>>,
+    /// When the last read that reached the end of the log was sent.
+    current_at: watch::Sender<Option<Instant>>,
+    /// Held while reading the log.
+    reading: tokio::sync::Mutex<()>,
     /// When the last successful append was sent. It is held while appending, which must not delay reads.
     proven_at: tokio::sync::Mutex<Option<Instant>>,
     last_error: Mutex<ErrorCode>,
@@ -82,6 +88,7 @@ impl SchemaStore {
                 as usize,
             replica: RwLock::default(),
             current_at: Default::default(),
+            reading: Default::default(),
             proven_at: Default::default(),
             last_error: Mutex::new(ErrorCode::REQUEST_TIMED_OUT),
             is_failing: AtomicBool::new(false),
@@ -172,12 +179,17 @@ impl SchemaStore {
     /// Reads all that is committed by now.
     async fn follow(&self, freshness: Freshness) -> Result<(), Error> {
         let asked_at = Some(Instant::now());
-        let mut current_at = self.current_at.lock().await;
-        while *current_at < asked_at {
+        // All callers that a read satisfies wake at once. Passing the lock along would take each an iteration of the event loop.
+        let mut current_at = self.current_at.subscribe();
+        let is_current = pin!(current_at.wait_for(|at| *at >= asked_at).map(drop));
+        let Either::Right((_reading, _)) = select(is_current, pin!(self.reading.lock())).await else {
+            return Ok(());
+        };
+        while *self.current_at.borrow() < asked_at {
             let (sent_at, request) = (Some(Instant::now()), self.request(&self.replica(), &[])?);
             match self.exchange(request).await? {
                 Exchanged::CaughtUp => {
-                    *current_at = sent_at;
+                    self.current_at.send_replace(sent_at);
                     self.is_failing.store(false, Ordering::Relaxed);
                 }
                 Exchanged::Failed => {
@@ -243,13 +255,23 @@ impl SchemaStore {
     }
 
     fn within_limit(&self, state: &State, records: Vec<Record>) -> Result<Vec<Record>, Error> {
-        match usize::try_from(records.iter().map(|record| state.growth(record)).sum::<isize>()) {
-            Ok(growth @ 1..) if state.memory_bytes() + growth > self.memory_bytes_max => Err(Code::TooLarge.because(format!(
-                "The registry is full at {} MiB (an eighth of the setting memory, at most 256 MiB); delete schemas permanently",
-                self.memory_bytes_max >> 20
-            ))),
-            _ => Ok(records),
-        }
+        let Err(overflow) = state.check_capacity(&records, self.memory_bytes_max) else { return Ok(records) };
+        // The caller may not be allowed to see these names.
+        broker_log::warn!(
+            largest_subjects = ?state.largest_scopes(LOGGED_SUBJECTS),
+            "the schema registry has no memory for a change"
+        );
+        let cause = match overflow {
+            Overflow::Registry => "The registry is full".to_owned(),
+            Overflow::Topic(topic) => {
+                format!("The subjects of topic '{topic}' have used their share of the registry")
+            }
+        };
+        Err(Code::TooLarge.because(format!(
+            "{cause}. It has {} MiB (an eighth of the setting memory, at most 256 MiB). Delete configs, or delete \
+             schemas permanently; the broker's log names the largest subjects",
+            self.memory_bytes_max >> 20
+        )))
     }
 
     fn request(&self, replica: &Replica, records: &[Record]) -> Result<SchemaLogRequest<'static>, Error> {

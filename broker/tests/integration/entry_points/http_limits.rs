@@ -1,5 +1,6 @@
 //! The HTTP ports stay within `memory`, and one client cannot lock out the others.
 
+use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -224,6 +225,35 @@ fn a_streamed_list_has_the_same_schemas_as_single_lookups() {
 }
 
 #[test]
+fn a_list_of_small_schemas_with_large_metadata_is_streamed() {
+    let (_broker, [registry, ..]) = start();
+    let body = json!({ "schema": "\"int\"", "metadata": { "properties": { "x": "\u{1}".repeat(150_000) } } });
+    for subject in ["a", "b"] {
+        registry.ok(&format!("POST /subjects/{subject}/versions {body}"));
+    }
+    assert_eq!(registry.header("GET /schemas", "content-length"), None);
+    assert!(registry.ok("GET /schemas")[1] == registry.ok("GET /subjects/b/versions/1"));
+}
+
+#[test]
+fn the_configs_of_one_topic_leave_room_for_the_schemas_of_others() {
+    let (broker, [registry, ..]) = start();
+    let config = |bytes| json!({ "defaultMetadata": { "properties": { "x": "x".repeat(bytes) } } });
+    registry.expect(&format!("PUT /config/a-value {} => !42209 the limit is 262144", config(300_000)));
+    let put = |context| registry.send(&format!("PUT /config/:.c{context}:a-value {}", config(250_000)));
+    let (_, rejection) = (0..200).map(put).find(|(status, _)| *status != 200).expect("50 MB do not fit");
+    assert!(rejection.to_string().contains("topic 'a' have used their share"), "{rejection}");
+    assert!((0.7..=0.75).contains(&broker.metric("broker_schema_memory_ratio")));
+    registry.expect(
+        r#"
+        POST /subjects/b-value/versions {"schema":"\"int\""} => {"id":1}
+        DELETE /config/:.c0:a-value => {}
+    "#,
+    );
+    assert_eq!(put(0).0, 200);
+}
+
+#[test]
 fn a_record_that_expands_beyond_the_limit_is_named_and_can_be_skipped() {
     let (broker, [_, proxy, console]) = start();
     produce(&broker, Compression::None, b"first", 500_000);
@@ -301,6 +331,30 @@ fn long_polls_of_several_leaders_stay_within_memory() {
     assert!(readers.iter().map(status).collect::<Vec<_>>().contains(&200));
     let peak = cluster.node(1).peak_resident_bytes();
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
+}
+
+#[test]
+fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
+    let memory = format!("memory={MEMORY_BYTES}");
+    let cluster = RunningCluster::start(3, &[HTTP_PORTS[1], &memory, "broker.session.timeout.ms=600000"]);
+    let create = "topic create t --partitions 3 --replication-factor 1 --config max.message.bytes=12000000";
+    brokerctl(cluster.node(1), create, "");
+    let (proxy, path) = (Service::of(cluster.node(1), "http_proxy"), "/v1/topics/t/records?from=0:0,1:0,2:0");
+    wait_until(|| proxy.send(&format!("GET {path}")).0 == 200);
+    cluster.node(3).suspend();
+    let (status, body) = std::thread::scope(|scope| {
+        let reader = scope.spawn(|| proxy.send(&format!("GET {path}")));
+        // Only the first fetch of a read queues, so new readers keep arriving, as fast as the broker responds.
+        let mut others = VecDeque::new();
+        while !reader.is_finished() {
+            others.push_front(stalled(2, proxy.address, &head("GET", path, 0)));
+            others.truncate(20);
+            pool_metric(cluster.node(1), "broker_http_pool_usage_ratio", "fetches");
+        }
+        reader.join().unwrap()
+    });
+    cluster.node(3).resume();
+    assert!(status == 503 && body.to_string().contains("does not respond"), "{status} {body}");
 }
 
 #[test]

@@ -69,6 +69,20 @@ fn protobuf_spellings_with_the_same_positions_share_an_id_across_subjects() {
     }
 }
 
+/// Confluent's Python client caches the response, and its deserializer decodes that as base64.
+#[test]
+fn the_registration_of_a_descriptor_returns_a_descriptor() {
+    let (broker, (kind, file, _)) = (RunningBroker::start(&FLAGS), SPELLINGS[2]);
+    let registry = registry(&broker);
+    assert!(registry.ok(&registration("a", kind, file))["schema"].as_str().unwrap().contains("message "));
+    let descriptor = registry.ok("GET /schemas/ids/1?format=serialized")["schema"].clone();
+    for subject in ["a", "b"] {
+        let response = registry.ok(&registration(subject, kind, descriptor.as_str().unwrap()));
+        let stored = registry.ok(&format!("GET /schemas/ids/{}?format=serialized", response["id"]));
+        assert_eq!(response["schema"], stored["schema"]);
+    }
+}
+
 #[test]
 fn a_descriptor_with_other_message_indexes_is_found_but_registered_separately() {
     let (broker, (kind, file, printed)) = (RunningBroker::start(&FLAGS), SPELLINGS[2]);

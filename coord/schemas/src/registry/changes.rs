@@ -7,10 +7,13 @@ use serde_json::Value;
 use super::error::{Code, Error};
 use super::queries::{Deleted, Selector};
 use super::record::Record;
-use super::schema::{Schema, Version, positive};
+use super::schema::{Schema, Version, object_bytes, positive};
 use super::settings::{Compatibility, Config, Mode};
 use super::state::State;
 use super::subject::{self, context_of};
+
+/// Every registration in progress holds a copy of its subject's config. This is room for about 100 rules.
+const CONFIG_BYTES_MAX: usize = 256 << 10;
 
 /// A lost cluster may have issued ids after its last restore point, and clients have cached them.
 const IDS_PER_RESTORE: i32 = 100_000;
@@ -271,6 +274,13 @@ impl State {
                 }
             }
             config.insert(key.clone(), value.clone());
+        }
+        // Earlier releases had no limit, so a config that exceeds it may still shrink.
+        let bytes = object_bytes(&config);
+        if bytes > self.own_config(scope).map_or(0, object_bytes).max(CONFIG_BYTES_MAX) {
+            return Err(Code::TooLarge.because(format!(
+                "The config needs {bytes} bytes of memory, but the limit is {CONFIG_BYTES_MAX}"
+            )));
         }
         Ok(Record::Config(scope.to_owned(), Some(config).filter(|config| !config.is_empty())))
     }

@@ -5,9 +5,10 @@
 //! | `error`, [`subject`], `settings`, `schema` | error codes; names and contexts; configs and modes; a stored schema |
 //! | `record`, `plain` | the log's format, which is Confluent's; its fast path |
 //! | `state`, `ids`, `queries`, `spellings` | replay; the index by id; lookups; the search for other spellings of a schema |
-//! | `changes`, `transfer` | the rules for changes; import and export |
+//! | `changes`, `capacity`, `transfer` | the rules for changes; the memory limit; import and export |
 //! | `replica` | a copy of the state that follows the log |
 
+mod capacity;
 mod changes;
 mod error;
 mod ids;
@@ -23,11 +24,12 @@ mod state;
 pub mod subject;
 mod transfer;
 
+pub use capacity::Overflow;
 pub use changes::Placement;
 pub use error::{Code, Error};
 pub use queries::{Deleted, Selector};
 pub use record::Record;
 pub use replica::{Position, Replica};
-pub use schema::{Fingerprint, Reference, Schema, Version};
+pub use schema::{Fingerprint, Reference, Schema, Version, object_bytes};
 pub use settings::{Compatibility, Config, Mode};
 pub use state::State;

@@ -250,20 +250,23 @@ impl Version {
     }
 
     /// An estimate that includes its entries in the indexes.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let references = self.schema.references.iter().map(|it| 250 + it.name.len() + 2 * it.subject.len());
         let annotations = memory_bytes(&self.schema.metadata) + memory_bytes(&self.schema.rule_set);
         500 + self.subject.len() + self.schema.text.len() + references.sum::<usize>() + annotations
     }
 }
 
-pub(super) fn memory_bytes(value: &Value) -> usize {
+/// An estimate of the memory of a JSON object.
+pub fn object_bytes(members: &Config) -> usize {
+    700 + members.iter().map(|(key, member)| 64 + key.len() + memory_bytes(member)).sum::<usize>()
+}
+
+fn memory_bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => 64 + text.len(),
         Value::Array(elements) => 64 + elements.iter().map(memory_bytes).sum::<usize>(),
-        Value::Object(members) => {
-            700 + members.iter().map(|(key, member)| 64 + key.len() + memory_bytes(member)).sum::<usize>()
-        }
+        Value::Object(members) => object_bytes(members),
         _ => 32,
     }
 }

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use serde_json::Value;
-
 use super::ids::Ids;
 use super::record::Record;
-use super::schema::{Version, memory_bytes};
+use super::schema::{Version, object_bytes};
 use super::settings::{Config, Mode};
 
 /// A qualified subject and a version number.
@@ -15,7 +13,7 @@ pub(super) type Key = (Arc<str>, i32);
 pub(super) type Index<T> = BTreeMap<(T, Key), Arc<Version>>;
 
 /// The memory of a mode or a context, without its name.
-const SCOPE_BYTES: usize = 200;
+pub(super) const SCOPE_BYTES: usize = 200;
 
 /// All subjects and settings.
 #[derive(Debug, Default)]
@@ -94,7 +92,7 @@ impl State {
             }
             Record::Remove(subject, number) => [None, stored((subject.as_str().into(), *number))],
             Record::Config(scope, config) => [config.as_ref(), self.configs.get(scope)]
-                .map(|config| Some(scope.len() + memory_bytes(&Value::Object(config?.clone())))),
+                .map(|config| Some(scope.len() + object_bytes(config?))),
             Record::Mode(scope, mode) => {
                 [mode.as_ref(), self.modes.get(scope)].map(|mode| mode.map(|_| SCOPE_BYTES + scope.len()))
             }

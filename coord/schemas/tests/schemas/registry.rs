@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 use schemas::Format;
-use schemas::registry::{Code, Mode, Placement, Record, Reference, Schema, Selector, State, Version};
+use schemas::registry::{
+    Code, Mode, Overflow, Placement, Record, Reference, Schema, Selector, State, Version,
+};
 use serde_json::json;
 
 fn schema(number: i32) -> Schema {
@@ -111,4 +113,27 @@ fn ids_jump_ahead_once_after_a_restore() {
         assert_eq!(version.id, id);
         records.into_iter().for_each(|record| state.replay(record));
     }
+}
+
+#[test]
+fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
+    const CAPACITY: usize = 1 << 20;
+    let (mut state, mut number) = (State::default(), 0);
+    let mut fill = |subject: &str| loop {
+        number += 1;
+        let (_, records) = state.register(subject, &schema(number), Placement::default()).unwrap();
+        match state.check_capacity(&records, CAPACITY) {
+            Ok(()) => records.into_iter().for_each(|record| state.replay(record)),
+            Err(overflow) => break (overflow, (100 * state.memory_bytes()).div_ceil(CAPACITY)),
+        }
+    };
+    assert_eq!(fill("a-value"), (Overflow::Topic("a".to_owned()), 75));
+    assert_eq!(fill(":.other:a-key"), (Overflow::Topic("a".to_owned()), 75));
+    assert_eq!(fill("b-value"), (Overflow::Topic("b".to_owned()), 94));
+    let largest: Vec<_> = state.largest_scopes(2).into_iter().map(|(subject, _)| subject).collect();
+    assert_eq!(largest, ["a-value", "b-value"]);
+    let (_, records) = state.register("c", &schema(0), Placement::default()).unwrap();
+    assert_eq!(state.check_capacity(&records, CAPACITY), Ok(()));
+    assert_eq!(state.check_capacity(&records, CAPACITY / 2), Err(Overflow::Registry));
+    assert_eq!(state.check_capacity(&[Record::Remove("a-value".to_owned(), 1)], 0), Ok(()));
 }

@@ -1,5 +1,6 @@
 //! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use kafka_client::{ClientError, OFFSETS_TOPIC};
@@ -81,9 +82,9 @@ impl Reader<'_> {
             if positions.is_empty() {
                 break;
             }
+            let wanted = std::mem::take(&mut positions);
             for data in
-                kafka::fetch(self.operator, leader, self.topic, &std::mem::take(&mut positions), level, 0)
-                    .await?
+                kafka::fetch(self.operator, leader, self.topic, &wanted, level, 0, &Cell::default()).await?
             {
                 let Some(range) = ranges.iter().find(|range| range.partition == data.partition) else {
                     continue;

@@ -1,0 +1,79 @@
+//! The limit on the registry's memory, and its division among topics, which are what permissions name.
+
+use std::collections::BTreeMap;
+
+use super::record::Record;
+use super::schema::object_bytes;
+use super::state::{SCOPE_BYTES, State};
+use super::subject::topic_of;
+
+/// A topic may hold this many times what remains free, so at most three quarters of what the others leave.
+const HELD_PER_FREE: usize = 3;
+
+/// Why a change does not fit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Overflow {
+    /// It exceeds the registry's capacity.
+    Registry,
+    /// It exceeds the share of this topic's subjects, in all contexts.
+    Topic(String),
+}
+
+impl State {
+    /// Checks that `records` fit into `capacity` bytes. Changes that need no more memory always do.
+    pub fn check_capacity(&self, records: &[Record], capacity: usize) -> Result<(), Overflow> {
+        let Ok(growth @ 1..) =
+            usize::try_from(records.iter().map(|record| self.growth(record)).sum::<isize>())
+        else {
+            return Ok(());
+        };
+        let total = self.memory_bytes() + growth;
+        let share = HELD_PER_FREE * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
+        // No topic holds more than all of them, so only a registry that is nearly full is scanned.
+        if total <= share {
+            return Ok(());
+        }
+        let mut growing: BTreeMap<&str, isize> = BTreeMap::new();
+        for record in records {
+            if let (Some(topic), growth @ 1..) = (topic_in(record), self.growth(record)) {
+                *growing.entry(topic).or_default() += growth;
+            }
+        }
+        for (scope, bytes) in self.scopes() {
+            if let Some(held) = growing.get_mut(topic_of(scope)) {
+                *held += bytes as isize;
+            }
+        }
+        match growing.into_iter().find(|(_, held)| *held as usize > share) {
+            Some((topic, _)) => Err(Overflow::Topic(topic.to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    /// The `count` subjects and contexts whose schemas and settings take the most memory, with their bytes.
+    pub fn largest_scopes(&self, count: usize) -> Vec<(&str, usize)> {
+        let mut by_scope: BTreeMap<&str, usize> = BTreeMap::new();
+        self.scopes().for_each(|(scope, bytes)| *by_scope.entry(scope).or_default() += bytes);
+        let mut largest: Vec<_> = by_scope.into_iter().collect();
+        largest.sort_unstable_by_key(|(scope, bytes)| (std::cmp::Reverse(*bytes), *scope));
+        largest.truncate(count);
+        largest
+    }
+
+    /// The scope and the memory of each version, config and mode.
+    fn scopes(&self) -> impl Iterator<Item = (&str, usize)> {
+        let versions = self.versions.values().map(|version| (&*version.subject, version.memory_bytes()));
+        let configs =
+            self.configs.iter().map(|(scope, config)| (&**scope, scope.len() + object_bytes(config)));
+        versions.chain(configs).chain(self.modes.keys().map(|scope| (&**scope, SCOPE_BYTES + scope.len())))
+    }
+}
+
+/// The topic whose share a record can take.
+fn topic_in(record: &Record) -> Option<&str> {
+    match record {
+        Record::Schema(version) => Some(topic_of(&version.subject)),
+        Record::Config(scope, _) | Record::Mode(scope, _) => Some(topic_of(scope)),
+        _ => None,
+    }
+}
