@@ -108,7 +108,7 @@ pub(super) fn join(
     let member_epoch = if rebalances {
         after.current.member_epoch
     } else {
-        draft.reconcile(member_id, Some(&owned))?.member_epoch
+        draft.reconcile(member_id, Some(&owned), true)?.member_epoch
     };
     let size = draft.size_after_member_change();
     let downgraded = downgrades.then_some(rebalances);

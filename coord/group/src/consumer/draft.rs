@@ -304,6 +304,7 @@ impl<'a> Draft<'a> {
         &mut self,
         member_id: &str,
         owned: Option<&Partitions>,
+        is_joining: bool,
     ) -> Result<CurrentAssignment, Refusal> {
         let member = self.group.members.get(member_id).expect("the draft has the member whose request it is");
         if member.current.is_reconciled_to(self.group.assignment_epoch) {
@@ -314,6 +315,7 @@ impl<'a> Draft<'a> {
             target_epoch: self.group.assignment_epoch,
             target: &self.group.target(member_id),
             owned,
+            is_joining,
             belongs_to_another: |partition| {
                 self.group.owner(partition).is_some_and(|owner| owner.as_ref() != member_id)
             },

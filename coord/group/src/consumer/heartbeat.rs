@@ -183,7 +183,7 @@ pub(super) fn decide(
     if delay_ms.is_none() {
         draft.update_targets();
     }
-    let current = draft.reconcile(member_id, owned.as_ref())?;
+    let current = draft.reconcile(member_id, owned.as_ref(), joins)?;
     Ok(Heartbeat {
         size: draft.size_after_member_change(),
         records: draft.into_records(),

@@ -21,6 +21,8 @@ pub(super) struct Reconciliation<'a, F: Fn(TopicIdPartition) -> bool> {
     pub target: &'a Partitions,
     /// What the member says it owns; `None` if it did not say.
     pub owned: Option<&'a Partitions>,
+    /// Whether the request is a join, so that the member has no earlier assignment left to apply.
+    pub is_joining: bool,
     /// Whether a partition belongs to another member.
     pub belongs_to_another: F,
 }
@@ -54,7 +56,10 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
     fn step(&self) -> CurrentAssignment {
         let kept = self.current.assigned.intersection(self.target);
         let to_revoke = self.current.assigned.difference(self.target);
-        if !to_revoke.is_empty() && self.may_own(&to_revoke) {
+        // The Java client reports a partial assignment while it waits for metadata, and may apply the whole one
+        // before it sees this response. It has to report again once it has the partitions that it keeps.
+        let is_applying = !self.is_joining && self.owned.is_some_and(|owned| !kept.is_subset(owned));
+        if !to_revoke.is_empty() && (is_applying || self.may_own(&to_revoke)) {
             // The epoch stays, so that the member may still commit offsets of what it gives up.
             return CurrentAssignment {
                 member_epoch: self.current.member_epoch,
@@ -141,6 +146,7 @@ mod tests {
             target_epoch: 11,
             target: &target,
             owned: owned.as_ref(),
+            is_joining: false,
             belongs_to_another: |partition| others.contains(partition),
         };
         reconciliation.next().expect("the state is known")
@@ -217,6 +223,7 @@ mod tests {
                 target_epoch: 11,
                 target: &target,
                 owned: owned.as_ref(),
+                is_joining: true,
                 belongs_to_another,
             }
             .next()

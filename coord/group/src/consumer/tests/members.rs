@@ -57,6 +57,32 @@ fn a_second_member_waits_until_the_first_has_given_up_its_share() {
 }
 
 #[test]
+fn a_member_that_is_still_applying_its_assignment_has_to_confirm_a_revocation() {
+    let mut shell = shell(4);
+    shell.join("a", &["foo"]);
+    shell.join("b", &["foo"]);
+    // The first member has no metadata yet, and then applies its first assignment after all.
+    let kept = assigned(&shell.beat("a", 1, Some(&Partitions::default()))).unwrap();
+    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
+    shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)));
+    assert_eq!(assigned(&shell.beat("b", 2, None)), None);
+
+    assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
+    let released = shell.partitions("foo", 0..4).difference(&kept);
+    assert_eq!(assigned(&shell.beat("b", 2, None)), Some(released));
+}
+
+#[test]
+fn a_member_that_never_gets_metadata_can_confirm_a_revocation() {
+    let mut shell = shell(4);
+    shell.join("a", &["foo"]);
+    shell.join("b", &["foo"]);
+    let epochs = [(); 2].map(|()| shell.beat("a", 1, Some(&Partitions::default())).member_epoch);
+    assert_eq!(epochs, [1, 2]);
+    assert_eq!(assigned(&shell.beat("b", 2, None)).unwrap().len(), 2);
+}
+
+#[test]
 fn a_member_that_leaves_hands_its_partitions_on_at_once() {
     let mut shell = shell(2);
     shell.join("a", &["foo"]);
