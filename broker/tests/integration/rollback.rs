@@ -43,6 +43,20 @@ fn start_the_others(cluster: &mut RunningCluster) {
     [RESTORED, BEHIND].into_iter().for_each(|id| cluster.wait_until_ready(id));
 }
 
+/// Kills the intact node, and starts the others in its term or a later one. Entries of an earlier term would reveal the
+/// loss before a snapshot is sent.
+fn replace_the_intact_voter(cluster: &mut RunningCluster) {
+    let term =
+        |cluster: &RunningCluster, id| cluster.node(id).metric("kafka_server_raft_metrics_current_epoch");
+    let intact_term = term(cluster, INTACT);
+    cluster.kill(INTACT);
+    start_the_others(cluster);
+    while term(cluster, BEHIND) < intact_term {
+        [RESTORED, BEHIND].into_iter().for_each(|id| cluster.kill(id));
+        start_the_others(cluster);
+    }
+}
+
 /// The leader takes a snapshot for a new member. Beyond the end of the intact log, it leaves no entry to compare.
 fn compact_metadata(cluster: &RunningCluster, topic: &str) {
     for retention_ms in 1_000_000..1_000_060 {
@@ -121,8 +135,7 @@ fn the_intact_voter_reports_the_loss_and_a_recovery_brings_its_topics_back() {
 #[test]
 fn the_intact_voter_rejects_a_snapshot_that_lacks_its_topics() {
     let mut cluster = roll_back();
-    cluster.kill(INTACT);
-    start_the_others(&mut cluster);
+    replace_the_intact_voter(&mut cluster);
     create(&cluster, BEHIND, "other");
     compact_metadata(&cluster, "other");
     cluster.launch(INTACT);
@@ -136,8 +149,7 @@ fn the_intact_voter_rejects_a_snapshot_that_has_all_its_topics_but_another_histo
     let mut cluster = roll_back_over(|cluster| {
         brokerctl(cluster.node(INTACT), "config set group lost share.auto.offset.reset=earliest", "");
     });
-    cluster.kill(INTACT);
-    start_the_others(&mut cluster);
+    replace_the_intact_voter(&mut cluster);
     create(&cluster, BEHIND, "other");
     compact_metadata(&cluster, "other");
     cluster.launch(INTACT);
