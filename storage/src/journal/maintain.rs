@@ -4,6 +4,7 @@ use super::{
     config::JournalConfig,
     entry::{CommitSeq, FileSeq},
     format::{FILE_HEADER_BYTES, FileHeader, Identity},
+    handle::Inner,
     ring::{RetiredFile, RingFile},
 };
 use crate::disk::{BLOCK, Disk, DiskFile, DiskResult, OpenMode, zero_fill};
@@ -17,6 +18,8 @@ pub(crate) const FILE_SUFFIX: &str = ".journal";
 pub(super) const NEW_SUFFIX: &str = ".journal.new";
 /// A file that was found damaged, set aside when its commits were released.
 pub(super) const DAMAGED_SUFFIX: &str = ".journal.damaged";
+/// Bytes zeroed between two checks of whether the ring needs the file.
+const ZERO_STEP_BYTES: usize = 1 << 20;
 
 pub(super) fn file_path(dir: &Path, seq: FileSeq) -> PathBuf {
     dir.join(format!("{:020}{FILE_SUFFIX}", seq.0))
@@ -35,24 +38,29 @@ pub(super) async fn open_ring_file<D: Disk>(
 }
 
 /// Makes a new file: zeros all over, header, sync, and only then its name. The zeros are there because a write that
-/// extends a file, or fills a hole, makes each sync commit the file system's own journal, too.
+/// extends a file, or fills a hole, makes each sync commit the file system's own journal, too. That costs less than
+/// waiting for the zeros, so they end where the ring is about to need the file.
 pub(super) async fn create<D: Disk>(
-    disk: &D,
-    dir: &Path,
+    inner: &Inner<D>,
     config: &JournalConfig,
-    identity: Identity,
     seq: FileSeq,
     released: CommitSeq,
 ) -> DiskResult<RingFile<D::File>> {
+    let Inner { disk, dir, identity, .. } = inner;
+    let has_time_for_zeros = || {
+        let state = inner.state.borrow();
+        state.zero_fills && !state.ring.is_running_out()
+    };
     let new_path = dir.join(format!("{:020}{NEW_SUFFIX}", seq.0));
     let path = file_path(dir, seq);
     let outcome = async {
         let file = disk.open(&new_path, OpenMode::CREATE).await?;
         file.preallocate(config.file_bytes).await?;
-        if config.zero_fills {
-            zero_fill(disk, &file, FILE_HEADER_BYTES as u64, config.file_bytes).await?;
+        let starts = (FILE_HEADER_BYTES as u64..config.file_bytes).step_by(ZERO_STEP_BYTES);
+        for start in starts.take_while(|_| has_time_for_zeros()) {
+            zero_fill(disk, &file, start, config.file_bytes.min(start + ZERO_STEP_BYTES as u64)).await?;
         }
-        write_header(disk, &file, identity, seq, released, config.file_bytes).await?;
+        write_header(disk, &file, *identity, seq, released, config.file_bytes).await?;
         file.sync_data().await?;
         file.close().await?;
         disk.rename(&new_path, &path).await?;
@@ -77,18 +85,16 @@ pub(super) async fn create<D: Disk>(
 ///
 /// If this fails for want of space, `retired` says what has been done, and can be recycled again.
 pub(super) async fn recycle<D: Disk>(
-    disk: &D,
-    dir: &Path,
+    inner: &Inner<D>,
     config: &JournalConfig,
-    identity: Identity,
     retired: &mut RetiredFile<D::File>,
     seq: FileSeq,
     released: CommitSeq,
 ) -> DiskResult<RingFile<D::File>> {
-    let old = retired.file.clone();
+    let (Inner { disk, dir, identity, .. }, old) = (inner, retired.file.clone());
     if !retired.is_reusable(config) || old.plain.is_shared().await? {
         if retired.replacement.is_none() {
-            retired.replacement = Some(create(disk, dir, config, identity, seq, released).await?);
+            retired.replacement = Some(create(inner, config, seq, released).await?);
         }
         if retired.is_damaged {
             let aside = dir.join(format!("{:020}{DAMAGED_SUFFIX}", old.seq.0));
@@ -103,7 +109,7 @@ pub(super) async fn recycle<D: Disk>(
     disk.rename(&old.path, &path).await?;
     retired.file = Rc::new(RingFile { path: path.clone(), ..(*old).clone() });
     disk.sync_dir(dir).await?;
-    write_header(disk, &*old.plain, identity, seq, released, old.bytes).await?;
+    write_header(disk, &*old.plain, *identity, seq, released, old.bytes).await?;
     old.plain.sync_data().await?;
     Ok(RingFile { seq, path, ..(*old).clone() })
 }

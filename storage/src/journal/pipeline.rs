@@ -25,34 +25,37 @@ pub enum Pipelining {
     Always,
 }
 
-pub(super) struct Pipeline {
-    sampler: Option<Sampler>,
-    is_forced: bool,
+/// One journal's state of [`Pipelining`].
+pub(super) enum Pipeline {
+    Off,
+    Adaptive(Box<Sampler>),
+    Always,
 }
 
 impl Pipeline {
     pub fn new(pipelining: &Pipelining) -> Self {
-        let sampler = match pipelining {
-            Pipelining::Adaptive(window) => Some(Sampler::new(Arc::clone(window))),
-            Pipelining::Off | Pipelining::Always => None,
-        };
-        Pipeline { sampler, is_forced: matches!(pipelining, Pipelining::Always) }
+        match pipelining {
+            Pipelining::Off => Pipeline::Off,
+            Pipelining::Adaptive(window) => Pipeline::Adaptive(Box::new(Sampler::new(Arc::clone(window)))),
+            Pipelining::Always => Pipeline::Always,
+        }
     }
 
-    /// How long a commit of `bytes` has to be in flight before the next may begin; `None` if that must wait for its end.
+    /// The delay between the start of a commit of `bytes` and that of the next. `None` if they must not overlap.
     pub fn stagger(&self, bytes: usize) -> Option<Duration> {
-        match &self.sampler {
-            // Less than half, because there is no timer: the next entry after this time starts the commit.
-            Some(sampler) => {
+        match self {
+            Pipeline::Off => None,
+            // Less than half, because there is no timer: the first append after the delay starts the commit.
+            Pipeline::Adaptive(sampler) => {
                 (sampler.size() > 1 && is_latency_bound(sampler, bytes)).then(|| sampler.baseline() * 2 / 5)
             }
-            None => self.is_forced.then_some(Duration::ZERO),
+            Pipeline::Always => Some(Duration::ZERO),
         }
     }
 
     /// `has_successor` says whether entries were added while the commit was in flight.
     pub fn note_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
-        if let Some(sampler) = &mut self.sampler {
+        if let Pipeline::Adaptive(sampler) = self {
             sampler.note_commit(latency, has_successor && is_latency_bound(sampler, bytes));
         }
     }

@@ -199,6 +199,12 @@ impl<F> Ring<F> {
         Some(Chore::Oversize(replaced, self.take_file_seq(), room + config.file_bytes))
     }
 
+    /// Whether appends will soon be throttled unless a file becomes ready.
+    pub fn is_running_out(&self) -> bool {
+        let is_mostly_full = |used: &UsedFile<F>| used.tail > used.file.bytes / 8 * 5;
+        self.ready.is_empty() && self.has_current && self.used.back().is_some_and(is_mostly_full)
+    }
+
     /// The next file to recycle.
     pub fn next_retired(&mut self, config: &JournalConfig) -> Option<Chore<F>> {
         let needs_space =

@@ -201,16 +201,15 @@ pub(super) async fn maintain_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), S
 
 async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResult<()> {
     let released = inner.state.borrow().released;
-    let Inner { disk, dir, config, identity, .. } = inner;
-    let config = &JournalConfig { zero_fills: inner.state.borrow().zero_fills, ..config.clone() };
+    let config = &inner.config;
     let (outcome, retired) = match chore {
         Chore::Recycle(mut retired, seq) => {
-            let recycled = maintain::recycle(disk, dir, config, *identity, &mut retired, seq, released).await;
+            let recycled = maintain::recycle(inner, config, &mut retired, seq, released).await;
             (recycled, Some(retired))
         }
         Chore::Oversize(mut replaced, seq, file_bytes) => {
             let config = JournalConfig { file_bytes, ..config.clone() };
-            match maintain::recycle(disk, dir, &config, *identity, &mut replaced, seq, released).await {
+            match maintain::recycle(inner, &config, &mut replaced, seq, released).await {
                 Err(error) if error.is_out_of_space() && replaced.replacement.is_none() => {
                     tracing::warn!(%error, file_bytes, "no space for a journal file that can hold a large batch");
                     inner.state.borrow_mut().ring.not_oversized(replaced);
@@ -220,7 +219,7 @@ async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResu
                 outcome => (outcome, Some(replaced)),
             }
         }
-        Chore::Create(seq) => (maintain::create(disk, dir, config, *identity, seq, released).await, None),
+        Chore::Create(seq) => (maintain::create(inner, config, seq, released).await, None),
     };
     match outcome {
         Ok(file) => {

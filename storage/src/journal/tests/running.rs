@@ -133,6 +133,36 @@ fn a_ring_that_is_released_in_time_goes_round_and_round_without_growing() {
 }
 
 #[test]
+fn a_new_file_is_zeroed_only_while_appends_leave_time_for_it() {
+    const FILE_BYTES: u64 = 8 << 20;
+    let writes_for_third_file = |filled_bytes: u64| {
+        let (disk, model, writes) = (SimDisk::new(5), model(), Rc::new(std::cell::Cell::new(0)));
+        let config = JournalConfig { file_bytes: FILE_BYTES, ..config() };
+        let (shared, watched, counted) = (model.clone(), disk.clone(), writes.clone());
+        with_journal(&disk, config, &model, move |journal, _| async move {
+            let commit = async |offset, bytes| {
+                let (header, payload) = (batch_of(partition(0), offset), vec![1; bytes as usize]);
+                let appended = append(&journal, &shared, header, Durability::Sync, &payload).expect("room");
+                journal.durable(appended.commit).await.expect("a healthy disk");
+            };
+            commit(0, FILE_BYTES / 8 * 7).await;
+            watched.set_pace(move |operation| {
+                counted.update(|writes| writes + u64::from(operation == SimOp::Write));
+                async {}.boxed_local()
+            });
+            commit(1, filled_bytes).await;
+            while journal.pressure().ready_bytes < FILE_BYTES {
+                yield_now().await;
+            }
+        })
+        .expect("promises kept");
+        writes.get()
+    };
+    assert!(writes_for_third_file(FILE_BYTES / 16 * 9) > 30, "256 KiB each");
+    assert_eq!(writes_for_third_file(FILE_BYTES / 4 * 3), 2, "the commit and the new file's header");
+}
+
+#[test]
 fn a_ring_does_not_grow_with_the_number_of_crashes() {
     let (mut disk, model) = (SimDisk::new(13), model());
     for crash in 0..20 {
