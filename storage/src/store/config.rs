@@ -71,7 +71,7 @@ pub struct StoreConfig {
     pub shard: u32,
     /// How many shards there are.
     pub shards: u32,
-    /// The limits that it shares with the other shards on its disk. `None` if it is alone there and none is configured.
+    /// The limits that it shares with the other shards on its disk. With `None`, it has limits of its own.
     pub device: Option<Arc<Device>>,
     /// The shard's journal.
     pub journal: JournalConfig,

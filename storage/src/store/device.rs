@@ -22,6 +22,8 @@ pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
 /// The limits of one disk.
 #[derive(Debug)]
 pub struct Device {
+    /// Whether the permits apply. A shard that has the disk to itself needs none, unless a limit is configured.
+    pub(super) uses_permits: bool,
     /// The shards whose commits are frequent at present.
     committing_shards: AtomicUsize,
     /// What all shards have yet to write to segments, as of their last measurement of the free space.
@@ -48,6 +50,7 @@ impl Device {
             .unwrap_or(WINDOW_BYTES_MIN * shards.isqrt())
             .clamp(WINDOW_BYTES_MIN, Semaphore::MAX_PERMITS);
         Device {
+            uses_permits: shards > 1 || limit_bytes.is_some(),
             committing_shards: AtomicUsize::new(0),
             unflushed_bytes: AtomicU64::new(0),
             reservations: Arc::default(),

@@ -35,8 +35,6 @@ pub(crate) struct DiskGates {
     window: RefCell<Sampler>,
     commits_lately: CommitsLately,
     device: Arc<Device>,
-    /// Whether the permits of the device apply.
-    is_shared: bool,
     /// Whether the device counts this shard as committing.
     is_counted: Cell<bool>,
     is_pressed: Cell<bool>,
@@ -61,15 +59,13 @@ impl<'a> From<ByteGateGuard<'a>> for IoPermit<'a> {
 
 impl DiskGates {
     pub fn new(device: Option<Arc<Device>>) -> Self {
-        let (is_shared, device) =
-            (device.is_some(), device.unwrap_or_else(|| Arc::new(Device::new(1, None))));
+        let device = device.unwrap_or_else(|| Arc::new(Device::new(1, None)));
         Self {
             reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES),
             window: RefCell::new(Sampler::new(Arc::clone(&device.window))),
             commits_lately: CommitsLately::default(),
             device,
-            is_shared,
             is_counted: Cell::default(),
             is_pressed: Cell::default(),
             is_closed: Cell::default(),
@@ -126,7 +122,7 @@ impl DiskGates {
 
     /// The shared disk, while any of its shards commits frequently.
     fn busy_device(&self) -> Option<&Device> {
-        (self.is_shared && self.device.expects_commit()).then_some(&self.device)
+        (self.device.uses_permits && self.device.expects_commit()).then_some(&self.device)
     }
 
     /// The store is closing or has failed, so there may be no more ticks: nothing waits for other shards from now on.

@@ -140,7 +140,8 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
         number(shard.log_dirs().shards_at(position, shard.count())),
         Uuid::new_v4(),
     );
-    store.device.clone_from(&shard.info().devices[position]);
+    let device = &shard.info().devices[position];
+    store.device = Some(device.clone());
     store.journal = JournalConfig {
         file_bytes: config.journal_file_bytes.0,
         oversized_file_bytes: shard.info().unscaled_journal_file_bytes,
@@ -160,8 +161,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store.cache_bytes = usize::try_from(shard.info().shard_cache_bytes()).unwrap_or(usize::MAX);
     store.journal.uses_chunks = store.cache_bytes >= 64 * storage::disk::CHUNK_BYTES;
     if shard.info().file_access == storage::disk::FileAccess::Direct {
-        let own = storage::store::Device::new(1, None);
-        store.journal.pipelining = store.device.as_deref().unwrap_or(&own).pipelining();
+        store.journal.pipelining = device.pipelining();
     }
     store.index_cache_bytes = shard.info().shard_index_cache_bytes();
     store.read_ahead_bytes = shard.info().shard_read_ahead_bytes();

@@ -75,22 +75,20 @@ impl DataDirs {
     }
 
     /// The I/O limits of each online directory, by position. Directories on one file system share them.
-    /// A shard that has one to itself needs none, unless a limit is configured.
-    pub fn devices(&self, config: &Config, shards: usize) -> Vec<Option<Arc<Device>>> {
+    pub fn devices(&self, config: &Config, shards: usize) -> Vec<Arc<Device>> {
         let limit_bytes = Some(config.disk_background_io_bytes.0 as usize).filter(|bytes| *bytes > 0);
         let mut file_systems: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (position, path) in self.paths().enumerate() {
             let file_system = path.metadata().map(|metadata| metadata.dev()).map_err(|_| position);
             file_systems.entry(file_system).or_default().push(position);
         }
-        let mut devices = vec![None; self.ids.count()];
+        let mut devices = BTreeMap::new();
         for positions in file_systems.into_values() {
-            let sharing: usize = positions.iter().map(|position| self.ids.shards_at(*position, shards)).sum();
-            let device =
-                (sharing > 1 || limit_bytes.is_some()).then(|| Arc::new(Device::new(sharing, limit_bytes)));
-            positions.into_iter().for_each(|position| devices[position].clone_from(&device));
+            let sharing = positions.iter().map(|position| self.ids.shards_at(*position, shards)).sum();
+            let device = Arc::new(Device::new(sharing, limit_bytes));
+            devices.extend(positions.into_iter().map(|position| (position, Arc::clone(&device))));
         }
-        devices
+        devices.into_values().collect()
     }
 
     /// The position of the online directory with this absolute path.

@@ -35,7 +35,7 @@ pub struct BrokerInfo {
     /// Where the data is.
     pub data_dirs: DataDirs,
     /// See [`DataDirs::devices`].
-    pub devices: Vec<Option<Arc<Device>>>,
+    pub devices: Vec<Arc<Device>>,
     /// Limits that the shards share.
     pub budgets: Budgets,
     /// The sessions of share consumers.
