@@ -1,13 +1,17 @@
-//! Batches that are small when they are sent and large when they are stored, in a cluster whose nodes take only small requests.
+//! Batches that exceed the limits of the requests that produce, replicate or fetch them.
 
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use crate::client::Client;
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{RunningBroker, wait_until};
+use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use protocol::ErrorCode;
 use protocol::compression::Compression;
+use protocol::frame::encode_request;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::metadata::MetadataRequest;
 use protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::records::{BatchBuilder, BatchOptions};
@@ -107,4 +111,30 @@ fn a_large_batch_reaches_all_replicas_and_other_partitions_of_its_leader_stay_in
         assert_eq!(produce(broker, other, 1000), ErrorCode::NONE, "all replicas are needed for this");
     }
     cluster.wait_everywhere(is_all_in_sync);
+}
+
+#[test]
+fn slow_consumers_of_an_uncached_batch_above_their_fetch_limit_stay_within_memory() {
+    const BATCH_BYTES: usize = 15 << 20;
+    let flags = ["--set", "memory=300MiB"];
+    let broker = RunningBroker::start(&flags);
+    let configs = [("compression.type", "uncompressed"), ("max.message.bytes", "30000000")];
+    Client::new(&broker).create_topic(7, TOPIC, 1, &configs);
+    wait_until(|| produce(&broker, 0, BATCH_BYTES) == ErrorCode::NONE);
+    let broker = RunningBroker::start_in(broker.terminate_keeping_data().1, &flags);
+
+    let partition = FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
+    let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![partition].into(), ..Default::default() };
+    let request = FetchRequest { topics: vec![topic].into(), ..Default::default() };
+    let frame = encode_request(1, None, &request, 12).unwrap().concat();
+    let mut consumers = [(); 30].map(|()| TcpStream::connect(broker.kafka).unwrap());
+    consumers.iter_mut().for_each(|consumer| consumer.write_all(&frame).unwrap());
+    let response_bytes = consumers.each_mut().map(|consumer| {
+        let mut length = [0; 4];
+        consumer.set_read_timeout(Some(DEADLINE)).unwrap();
+        consumer.read_exact(&mut length).unwrap();
+        u32::from_be_bytes(length) as usize
+    });
+    assert!(response_bytes.iter().any(|bytes| *bytes > BATCH_BYTES), "{response_bytes:?}");
+    assert!(broker.peak_resident_bytes() <= 300 << 20, "{} MiB", broker.peak_resident_bytes() >> 20);
 }

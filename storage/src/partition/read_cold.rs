@@ -22,7 +22,7 @@ use crate::disk::{Disk, DiskResult};
 use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::index::holds_offset;
-use crate::partition::log::LogInner;
+use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::read::Wanted;
 use crate::partition::scan::batch_size_at;
 use crate::partition::segment::SegmentMeta;
@@ -152,19 +152,7 @@ impl<D: Disk> LogInner<D> {
         if segment.size == 0 {
             return Ok(None);
         }
-        let file = self.open_segment(segment).await?;
-        let max_bytes =
-            file.read_bytes_max().map_or(wanted.max_bytes, |bytes| wanted.max_bytes.min(bytes as usize));
-        let read = SegmentRead {
-            log: self,
-            segment,
-            is_active,
-            swaps,
-            key: self.segment_key(segment),
-            file,
-            read_bytes: max_bytes.clamp(STRANGER_BYTES_MIN, STRANGER_BYTES_MAX),
-            now_ms: shared.now_ms.get(),
-        };
+        let read = SegmentRead::open(self, segment, is_active, swaps, wanted.max_bytes).await?;
         let left_off = shared.read_ahead.borrow_mut().take_reader(self.index, wanted.from);
         let mut window = left_off.as_ref().map_or(0, |reader| reader.window);
         let known = left_off.as_ref().and_then(|reader| match reader.segment == read.key {
@@ -172,7 +160,9 @@ impl<D: Disk> LogInner<D> {
             // It has come to the end of the segment before.
             false => (wanted.from <= segment.base_offset).then_some(0),
         });
-        if !wanted.at_least_one && read.next_batch_exceeds(known, wanted).await? {
+        if !wanted.at_least_one
+            && read.oversized_batch_bytes(known, wanted.from, wanted.max_bytes).await?.is_some()
+        {
             if let Some(reader) = left_off.filter(|_| !read.is_outdated()) {
                 shared.read_ahead.borrow_mut().put_reader(reader, read.now_ms);
             }
@@ -234,23 +224,75 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-impl<D: Disk> SegmentRead<'_, D> {
+impl<D: Disk> PartitionLog<D> {
+    /// The size of the batch at `from`, if it is a large one that exceeds `max_bytes` and is only in a segment. Otherwise 0, also
+    /// after an error, which the read will report. A reader that takes at least one batch reserves this much memory first.
+    pub async fn oversized_batch_bytes(&self, from: Offset, max_bytes: usize) -> usize {
+        let (log, from) = (&*self.inner, self.past_gap(from));
+        if self.is_in_memory(from) || self.is_remote(from) {
+            return 0;
+        }
+        let probe = async {
+            log.swap_over().await;
+            let (segment, is_active, swaps) = {
+                let state = log.state.borrow();
+                state.check_read(from).ok()?;
+                let (segment, _) = state.segment_for(from).filter(|(segment, _)| segment.size > 0)?;
+                let is_active = state.is_active(segment.base_offset);
+                (segment, is_active, state.swaps)
+            };
+            let read = SegmentRead::open(log, &segment, is_active, swaps, max_bytes).await.ok()?;
+            let bytes = read.oversized_batch_bytes(None, from, max_bytes).await.ok()??;
+            // The header has not been verified.
+            Some(bytes.min(segment.size as usize))
+        };
+        Box::pin(probe).await.unwrap_or(0)
+    }
+}
+
+impl<'a, D: Disk> SegmentRead<'a, D> {
+    async fn open(
+        log: &'a LogInner<D>,
+        segment: &'a SegmentMeta,
+        is_active: bool,
+        swaps: u64,
+        max_bytes: usize,
+    ) -> Result<Self, ReadError> {
+        let file = log.open_segment(segment).await?;
+        let max_bytes = file.read_bytes_max().map_or(max_bytes, |bytes| max_bytes.min(bytes as usize));
+        Ok(SegmentRead {
+            log,
+            segment,
+            is_active,
+            swaps,
+            key: log.segment_key(segment),
+            file,
+            read_bytes: max_bytes.clamp(STRANGER_BYTES_MIN, STRANGER_BYTES_MAX),
+            now_ms: log.shared.now_ms.get(),
+        })
+    }
+
     /// Whether the log's segment files have been exchanged, or the log truncated, since the read was planned. It goes on to its end, but leaves nothing behind that others
     /// would take for the segment's: what the log had left of others was forgotten when that began.
     fn is_outdated(&self) -> bool {
         self.log.was_disturbed(self.swaps)
     }
 
-    /// Whether the wanted batch, at `known` or where the index says, is a large one that exceeds the reader's limit. Reads only its header: a fetch returns
-    /// one such batch, however many of its partitions have one.
-    async fn next_batch_exceeds(&self, known: Option<u64>, wanted: Wanted) -> Result<bool, ReadError> {
-        let (segment, small_bytes) = (self.segment, wanted.max_bytes.max(PIECE_BYTES_MAX) as u64);
+    /// The size of the batch with offset `from`, at `known` or where the index says, if it is a large one that exceeds `max_bytes`. Reads
+    /// only its header: a fetch returns one such batch, however many of its partitions have one.
+    async fn oversized_batch_bytes(
+        &self,
+        known: Option<u64>,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Option<usize>, ReadError> {
+        let (segment, small_bytes) = (self.segment, max_bytes.max(PIECE_BYTES_MAX) as u64);
         let positions = match known {
             Some(_) => [known, None],
             None => {
                 let near = self
                     .log
-                    .with_index(segment, self.is_active, |i| i.near(segment.base_offset, wanted.from))
+                    .with_index(segment, self.is_active, |i| i.near(segment.base_offset, from))
                     .await?;
                 [near.likely.map(|(position, _)| position), Some(near.position)]
             }
@@ -265,15 +307,15 @@ impl<D: Disk> SegmentRead<'_, D> {
                 continue;
             }
             let bytes = self.begin(position, position + HEADER_SEARCH_BYTES).await?;
-            let earlier = iter_batches(&bytes).map_while(Result::ok).take_while(|batch| {
-                batch.base_offset() < wanted.from.0 && !holds_offset(batch.bytes(), wanted.from)
-            });
+            let earlier = iter_batches(&bytes)
+                .map_while(Result::ok)
+                .take_while(|batch| batch.base_offset() < from.0 && !holds_offset(batch.bytes(), from));
             let header = &bytes[earlier.map(|batch| batch.size()).sum()..];
-            if known.is_some() || holds_offset(header, wanted.from) {
-                return Ok(batch_size_at(header).is_some_and(|size| size > wanted.max_bytes));
+            if known.is_some() || holds_offset(header, from) {
+                return Ok(batch_size_at(header).filter(|size| *size > max_bytes));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Begins to read the piece at `position` and those that lie in the window behind it. Answers the window that the reader may have.

@@ -39,7 +39,10 @@ pub(crate) async fn scan_batches<D: Disk>(
     let mut position = from;
     let mut want = CHUNK_BYTES;
     while position < to {
-        let chunk = file.read_at(position, want.min((to - position) as usize)).await?;
+        let len = want.min((to - position) as usize);
+        // Held as long as the chunk, so that concurrent scans do not each keep a large batch in memory.
+        let _permit = if len > CHUNK_BYTES { Some(file.gates().read(len).await) } else { None };
+        let chunk = file.read_at(position, len).await?;
         let mut at = 0;
         let mut needed_bytes = 0;
         while at < chunk.len() {
@@ -59,7 +62,7 @@ pub(crate) async fn scan_batches<D: Disk>(
                 }
             }
         }
-        let is_short = chunk.len() < want.min((to - position) as usize);
+        let is_short = chunk.len() < len;
         position += at as u64;
         if at == 0 && (is_short || position + needed_bytes as u64 > to) {
             let error = BatchError::Truncated { needed: needed_bytes, available: chunk.len() };

@@ -14,6 +14,7 @@ use super::directory::Retained;
 use super::format::{Extent, FileKind};
 use super::table::{FileNumber, Place, Span};
 use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::store::disk_gates::DiskGates;
 use crate::types::{Offset, TopicIdPartition};
 
 /// Extents that are at most this far apart are read together.
@@ -53,6 +54,11 @@ impl<D: Disk> SegmentReader<D> {
     /// For readers such as the scrub, which must not postpone the drain.
     pub fn in_background(self) -> Self {
         Self { is_background: true, ..self }
+    }
+
+    /// The I/O limits of its shard, which callers apply.
+    pub fn gates(&self) -> &DiskGates {
+        &self.retained.gates
     }
 
     /// The length of the file, or the end of the last span if that is further.

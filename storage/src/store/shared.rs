@@ -424,9 +424,10 @@ impl<D: Disk> Shared<D> {
         self.evicted_at_bytes.set(self.counters.appended_bytes.get());
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
-        // Segment reads and writes, and evicted buffers of which an unsent response still holds a slice.
         let cached = self.cache.borrow().retained_bytes();
-        let others = self.disk.used_buffer_bytes().saturating_sub(cached + waiting);
+        let read_ahead = self.read_ahead.borrow().stats().bytes;
+        // Other segment reads and writes, and evicted buffers of which an unsent response still holds a slice.
+        let others = self.disk.used_buffer_bytes().saturating_sub(cached + waiting + read_ahead);
         let others = others.min(self.config.cache_bytes / 2);
         let taken = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
         let limit = self.config.cache_bytes.saturating_sub(taken).min(self.cache_demand.borrow().bytes());

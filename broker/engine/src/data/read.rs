@@ -203,7 +203,10 @@ pub async fn read_all<H: DataHost>(
     let is_empty = limits.max_bytes == 0 && limits.minimum == Minimum::Nothing;
     let permit = match if is_empty { 0 } else { available_bytes(&wanted, &limits) } {
         0 => None,
-        bytes => shard.timeout(BUDGET_WAIT, shard.budget().acquire(bytes)).await,
+        bytes => {
+            let bytes = bytes.max(oversized_batch_bytes(&wanted, &limits).await);
+            shard.timeout(BUDGET_WAIT, shard.budget().acquire(bytes)).await
+        }
     };
     let has_memory = permit.is_some();
     let mut results = Few::with_capacity(wanted.len());
@@ -244,6 +247,25 @@ fn available_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> us
         }
     }
     available
+}
+
+/// The largest batch that may have to be read from disk although it exceeds the limits, or 0. Readers share the batches in memory.
+async fn oversized_batch_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> usize {
+    let partitions = match limits.minimum {
+        Minimum::Nothing => 0,
+        Minimum::First => 1,
+        Minimum::Each => usize::MAX,
+    };
+    let mut largest = 0;
+    for WantedRead { read, log, .. } in
+        wanted.iter().filter(|it| it.is_cold(limits.isolation)).take(partitions)
+    {
+        if let Some(log) = log {
+            let max_bytes = read.max_bytes.min(limits.max_bytes);
+            largest = largest.max(log.oversized_batch_bytes(Offset(read.fetch_offset), max_bytes).await);
+        }
+    }
+    largest
 }
 
 /// One partition of a fetch with its log, which is looked up once.

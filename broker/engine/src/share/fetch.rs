@@ -160,6 +160,7 @@ impl ShareFetch {
         let (log, from, upper) =
             (&queue.log, Offset(run.start), Offset(run.end.min(run.start + self.demand.records)));
         let expected = log.available_bytes(from, upper, self.bytes_left)?;
+        let expected = expected.max(log.oversized_batch_bytes(from, self.bytes_left).await);
         let Some(mut memory) = reserve(expected.max(1)).await else { return Ok(None) };
         let mut outcome = log.read(from, upper, self.bytes_left, false).await?;
         if outcome.bytes == 0 {
