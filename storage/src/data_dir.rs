@@ -179,7 +179,11 @@ pub fn check(path: &Path) -> Result<(), DataDirError> {
     let absolute = std::path::absolute(path).map_err(failed)?;
     let nearest = absolute.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&absolute);
     crate::disk::check_writable(&nearest.join(".")).map_err(failed)?;
-    if path.exists() { has_format(path).map(drop) } else { Ok(()) }
+    if path.exists() {
+        has_format(path)?;
+        crate::store::layout::replacement(path).map_err(failed)?;
+    }
+    Ok(())
 }
 
 /// False if the format file has to be written.
@@ -312,6 +316,24 @@ mod tests {
         fs::create_dir_all(path("shards/4/0")).unwrap();
         fs::remove_file(path("layout")).unwrap();
         assert!(open(dir.path()).unwrap_err().to_string().contains("several generations"));
+    }
+
+    #[test]
+    fn a_layout_file_that_names_an_older_generation_than_the_one_in_use_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        fs::write(path("metadata.log"), "").unwrap();
+        fs::write(path("layout"), "version: 1\ngeneration: 0\nshards: 1\n").unwrap();
+        ["shards/0/0", "shards/1/1/journal"].iter().for_each(|name| fs::create_dir_all(path(name)).unwrap());
+        fs::write(path("shards/1/1/journal/1.journal"), [0; 8192]).unwrap();
+        drop(open(dir.path()).expect("an unfinished change has no commits"));
+        fs::write(path("shards/1/1/journal/1.journal"), [1; 8192]).unwrap();
+        for error in [check(dir.path()).unwrap_err(), open(dir.path()).unwrap_err()] {
+            assert!(error.to_string().contains("move shards/0 out of shards/"), "{error}");
+        }
+        fs::remove_dir_all(path("shards/0")).unwrap();
+        drop(open(dir.path()).unwrap());
+        assert_eq!(fs::read_to_string(path("layout")).unwrap(), "version: 1\ngeneration: 1\nshards: 2\n");
     }
 
     #[test]

@@ -89,6 +89,7 @@ pub struct Scan<D: Disk> {
     damage: Vec<Damage>,
     /// Partitions that are hit, each with the commit from which on nothing of it is given out.
     hit: BTreeMap<TopicIdPartition, CommitSeq>,
+    end_offsets: BTreeMap<TopicIdPartition, Offset>,
     journal: Option<(Uuid, u64)>,
     released: CommitSeq,
     last: CommitSeq,
@@ -145,6 +146,7 @@ impl<D: Disk> Scan<D> {
             pending: VecDeque::new(),
             damage: Vec::new(),
             hit: BTreeMap::new(),
+            end_offsets: BTreeMap::new(),
             journal: None,
             released: CommitSeq::NONE,
             last: CommitSeq::NONE,
@@ -211,6 +213,11 @@ impl<D: Disk> Scan<D> {
     /// The undamaged partitions whose offset 0 is among the entries to come.
     pub fn beginnings(&self) -> impl Iterator<Item = TopicIdPartition> {
         self.pending.iter().flat_map(|place| &place.begun).copied().filter(|id| !self.hit.contains_key(id))
+    }
+
+    /// For each partition, an upper bound of the offset that a replay can reach. It also covers released commits.
+    pub fn end_offsets(&self) -> &BTreeMap<TopicIdPartition, Offset> {
+        &self.end_offsets
     }
 
     /// The partition deletions among the entries to come, in order.
@@ -328,7 +335,7 @@ impl<D: Disk> Scan<D> {
                 continue;
             };
             let commit = reader.get(pos, header.commit_bytes() as usize).await?;
-            let place = inspect(index, pos, header, &commit);
+            let place = inspect(index, pos, header, &commit, &mut self.end_offsets);
             // Inside a commit that is not whole there may be, for all we know, the start of another one.
             pos += if place.is_whole { header.commit_bytes() } else { BLOCK as u64 };
             found.push(place);
@@ -478,7 +485,13 @@ impl<D: Disk> Scan<D> {
 }
 
 /// Checks one commit whose header is sound.
-fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place {
+fn inspect(
+    file: usize,
+    pos: u64,
+    header: CommitHeader,
+    commit: &[u8],
+    end_offsets: &mut BTreeMap<TopicIdPartition, Offset>,
+) -> Place {
     let (entries, checksum) = format::walk_entries(commit, &header);
     let is_whole = format::is_whole(&header, &entries, checksum);
     let listed_bytes: usize =
@@ -488,6 +501,10 @@ fn inspect(file: usize, pos: u64, header: CommitHeader, commit: &[u8]) -> Place 
     let is_hit = |entry: &&format::EntryView| !entry.is_intact || entry.header.is_none();
     let hit = entries.iter().filter(is_hit).map(|entry| entry.partition).collect();
     let headers = entries.iter().filter(|entry| entry.is_intact).filter_map(|entry| entry.header);
+    for entry in headers.clone() {
+        let end = end_offsets.entry(entry.partition).or_insert(Offset::ZERO);
+        *end = (*end).max(entry.last_offset.next());
+    }
     let deletions = headers.clone().filter(|entry| entry.kind == EntryKind::PartitionDeleted);
     let deleted = deletions.map(|entry| entry.partition).collect();
     let beginnings = headers.clone().filter(|entry| {

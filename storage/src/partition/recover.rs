@@ -47,10 +47,23 @@ const LARGE_FROM_BYTES: usize = 4096;
 pub(crate) struct Evidence {
     /// Behind it the journal holds all of the log, and a [recycled](super::recycle) segment may hold anything.
     pub proven_end: Option<Offset>,
+    /// The journal has nothing from this offset on.
+    pub journal_end: Offset,
     /// The journal has the log from offset 0, so a gap between segments is a lost file even without a checkpoint.
     pub is_journaled: bool,
-    /// The store was closed cleanly.
-    pub is_clean: bool,
+    pub closure: Closure,
+}
+
+/// How a log was last closed, which determines what data after its checkpoint means.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Closure {
+    /// Such data is expected.
+    #[default]
+    Crash,
+    /// The segments were trimmed, so such data shows that the checkpoint is stale.
+    Clean,
+    /// The log was copied from another directory, and such data is not part of it.
+    Handover,
 }
 
 /// Why a partition cannot be opened.
@@ -73,13 +86,13 @@ impl<D: Disk> LogInner<D> {
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
         directory: Option<Surveyed>,
-        Evidence { proven_end, is_journaled, is_clean }: Evidence,
+        Evidence { proven_end, journal_end, is_journaled, closure }: Evidence,
     ) -> Result<u64, LogFault> {
         let names = || directory.iter().flat_map(|found| &found.files).map(|file| file.name.as_str());
         // The log was offline during an earlier start, whose journal is gone: neither that nor a clean shutdown says where the log ends.
         let has_salvaged = names().any(is_salvaged);
-        let (is_recycled, is_clean) =
-            (names().any(|name| name == MARK_FILE) && !has_salvaged, is_clean && !has_salvaged);
+        let closure = if has_salvaged { Closure::Crash } else { closure };
+        let is_recycled = names().any(|name| name == MARK_FILE) && !has_salvaged && closure != Closure::Clean;
         self.state.borrow_mut().damaged_files_changed(names().any(|name| name.ends_with(DAMAGED_ENDING)));
         let is_listed = checkpoint.is_none_or(|checkpoint| checkpoint.integrity.is_some());
         let indexes = names()
@@ -147,26 +160,39 @@ impl<D: Disk> LogInner<D> {
         let unscanned = if segments.is_empty() && !records_integrity { BLOCK as u64 } else { 1 };
         let unscanned = unscanned.min(self.shared.config.large_batch_bytes as u64);
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= unscanned;
-        if let Some(active) = from.filter(|active| !is_clean && has_more(active)) {
+        let may_continue = |active: &SegmentMeta| match closure {
+            Closure::Crash => true,
+            Closure::Clean => !active.is_corrupt,
+            Closure::Handover => false,
+        };
+        if let Some(active) = from.filter(|active| may_continue(active) && has_more(active)) {
             let bytes = self.extend_from(active.size, limit(&active), true).await?.0;
             if bytes > 0 {
                 self.note_findings(|findings| findings.unsynced.push(active.base_offset));
             }
             scanned_bytes += bytes;
         }
+        let has_grown = scanned_bytes > 0
+            || self.findings.borrow().as_ref().is_some_and(|findings| findings.is_untrimmed)
+            || segments.iter().any(|segment| segment.size > 0);
+        let mut is_stale =
+            has_grown && closure == Closure::Clean && checkpoint.is_some() && records_integrity;
+        // Retention and compaction may have left gaps since. A replica fetches these records again instead.
+        let is_dense = is_trusted && (!is_stale || self.state.borrow().can_start_over());
         // Segments that no checkpoint knows of: written after the last one, or all if there is none.
         let mut is_complete = true;
         for segment in segments {
-            let is_next = {
-                let state = self.state.borrow();
-                match is_trusted {
-                    true => segment.base_offset == state.written_end,
-                    false => is_complete && segment.base_offset >= state.written_end,
-                }
+            let written_end = self.state.borrow().written_end;
+            let is_next = match is_dense {
+                true => segment.base_offset == written_end,
+                false => is_complete && segment.base_offset >= written_end,
             };
             if !is_next {
                 if is_trusted || segment.size == 0 {
-                    // All that it may hold is in the journal as well, which is released only behind a checkpoint, or named there, and then it is missed.
+                    // A crash leaves only segments that the journal reaches, because it is released behind a checkpoint.
+                    let is_unexplained =
+                        segment.size > 0 && segment.base_offset > written_end.max(journal_end);
+                    is_stale |= is_unexplained && closure == Closure::Crash && records_integrity;
                     self.note_stray(segment.base_offset);
                     continue;
                 }
@@ -178,9 +204,14 @@ impl<D: Disk> LogInner<D> {
             }
             self.state.borrow_mut().segment_found(segment);
             self.note_findings(|findings| findings.unsynced.push(segment.base_offset));
-            let (bytes, complete) = self.extend_from(segment.size, limit(&segment), is_trusted).await?;
+            let (bytes, complete) = self.extend_from(segment.size, limit(&segment), is_dense).await?;
             scanned_bytes += bytes;
             is_complete = complete;
+        }
+        if is_stale {
+            self.mark_incomplete(
+                "its segments are newer than its checkpoint. Was a part of a backup restored?",
+            );
         }
         if has_salvaged && let Some(problem) = self.replay_salvaged().await? {
             match records_integrity {

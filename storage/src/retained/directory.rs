@@ -11,7 +11,7 @@ use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
-use super::format::{self, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone};
+use super::format::{self, FileKind, LOST_ENDING, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE};
 use super::table::{FileNumber, Place, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode};
@@ -51,6 +51,8 @@ pub(crate) struct Retained<D: Disk> {
     log: Mutex<Option<([RecordLog<D>; 2], u64)>>,
     /// Files whose spans are unknown. They count as unused, so they have to be [kept](Self::keep) before [`tidy`](Self::tidy).
     damaged: RefCell<Vec<FileNumber>>,
+    /// Whether [`UNVERIFIED_FILE`] exists.
+    is_unverified: Cell<bool>,
     /// The spans that were copied with damage before their logs were open.
     pub failed_copies: RefCell<Vec<(TopicIdPartition, Place)>>,
     /// Least recently used first.
@@ -81,6 +83,7 @@ impl<D: Disk> Retained<D> {
             unsynced: Cell::default(),
             log: Mutex::default(),
             damaged: RefCell::default(),
+            is_unverified: Cell::default(),
             failed_copies: RefCell::default(),
             open_files: RefCell::default(),
             blocks: RefCell::new(BlockCache::new(cache_bytes)),
@@ -97,6 +100,7 @@ impl<D: Disk> Retained<D> {
         let (has_tombstones, tombstones) = (found.is_some(), found.unwrap_or_default());
         let numbers = tombstones.iter().map(|tombstone| *tombstone.files.end()).chain(files.last().copied());
         let markers = self.names(FileKind::Index).await?;
+        self.is_unverified.set(markers.iter().any(|name| name == UNVERIFIED_FILE));
         let lost: Vec<_> = markers
             .iter()
             .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_ENDING)?))
@@ -163,9 +167,30 @@ impl<D: Disk> Retained<D> {
 
     /// A repair moves batches within their segments, so the spans of a file that is put back would cover other batches.
     pub async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
+        self.write_marker(&(FileKind::Index.name(file) + LOST_ENDING)).await
+    }
+
+    /// Whether segments may have holes that no index describes.
+    pub fn is_unverified(&self) -> bool {
+        self.is_unverified.get()
+    }
+
+    pub async fn mark_unverified(&self) -> Result<(), StorageError> {
+        if !self.is_unverified.replace(true) {
+            self.write_marker(UNVERIFIED_FILE).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn mark_verified(&self) -> DiskResult<()> {
+        self.is_unverified.set(false);
+        or_gone(self.disk.remove(&FileKind::Index.directory(&self.shard_dir).join(UNVERIFIED_FILE)).await)
+    }
+
+    async fn write_marker(&self, name: &str) -> Result<(), StorageError> {
         let directory = FileKind::Index.directory(&self.shard_dir);
         self.disk.create_dir_all(&directory).await?;
-        write_file(&self.disk, &directory.join(FileKind::Index.name(file) + LOST_ENDING), &[]).await
+        write_file(&self.disk, &directory.join(name), &[]).await
     }
 
     async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
@@ -316,13 +341,13 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Ends the spans of a log from `first` to `last`, which have been copied and synced.
-    pub fn drained_spans(&self, id: TopicIdPartition, first: Span, last: Span) {
-        self.end(Tombstone {
-            files: first.file..=last.file,
-            partition: Some(id),
-            places: Place::MIN..Place::MAX,
-        });
+    /// Ends spans of a log that have been copied and synced.
+    pub fn drained_spans(&self, id: TopicIdPartition, spans: &[Span]) {
+        // No tombstone may cover a file in between: it may be lost, and be put back later.
+        for run in spans.chunk_by(|a, b| a.file + 1 == b.file) {
+            let files = run[0].file..=run[run.len() - 1].file;
+            self.end(Tombstone { files, partition: Some(id), places: Place::MIN..Place::MAX });
+        }
     }
 
     /// Ends all spans of a file, which have been copied and synced.

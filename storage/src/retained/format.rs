@@ -2,7 +2,8 @@
 //!
 //! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it and deleted
 //! after it. They have separate directories, so that the loss of either is noticed. An empty
-//! `spans/<number>.index.lost` says that the segments have gone on without the file, so its spans must not be loaded.
+//! `spans/<number>.index.lost` says that the segments have gone on without the file, so its spans must not be loaded. An empty
+//! `spans/unverified` says that segments may have holes which no index describes, until a scrub has read them all.
 //!
 //! ```text
 //! header
@@ -55,6 +56,7 @@ pub(super) const DIRECTORY: &str = "retained";
 /// Two copies, because the loss of a tombstone would bring back a span over other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
 pub(super) const LOST_ENDING: &str = ".lost";
+pub(super) const UNVERIFIED_FILE: &str = "unverified";
 pub(super) const KEPT_SPANS_FILE: &str = "kept-spans";
 const MAGIC: [u8; 8] = *b"RETAINED";
 const VERSION: u32 = 2;

@@ -287,12 +287,14 @@ impl<D: Disk> LogInner<D> {
     async fn drain_to(&self, places: Range<Place>, target: Target<'_, D>) -> Result<(), StorageError> {
         let retained = &self.shared.retained;
         let spans: Vec<_> = retained.table().spans(self.id, places).collect();
-        let (Some(first), Some(last)) = (spans.first(), spans.last()) else { return Ok(()) };
+        if spans.is_empty() {
+            return Ok(());
+        }
         self.shared.check_space_to_drain(spans.iter().map(|span| u64::from(span.bytes)).sum()).await?;
         for span in &spans {
             Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents)).await?;
         }
-        retained.drained_spans(self.id, *first, *last);
+        retained.drained_spans(self.id, &spans);
         Ok(())
     }
 

@@ -15,6 +15,7 @@ pub(crate) struct JournalSummary {
     large_batches: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
     deletions: BTreeMap<TopicIdPartition, CommitSeq>,
     beginnings: BTreeSet<TopicIdPartition>,
+    end_offsets: BTreeMap<TopicIdPartition, Offset>,
     is_damaged: bool,
 }
 
@@ -35,6 +36,9 @@ impl JournalSummary {
             summary.large_batches.extend(scan.named_batches().map(|(commit, id, end)| (id, (commit, end))));
             summary.deletions.extend(scan.deletions().map(|(commit, id)| (id, commit)));
             summary.beginnings.extend(scan.beginnings());
+            for (id, end) in scan.end_offsets() {
+                summary.end_offsets.insert(*id, summary.end_offset(id).max(*end));
+            }
             summary.is_damaged |= scan.damage().iter().any(|damage| !damage.is_complete);
         }
         summary
@@ -44,6 +48,11 @@ impl JournalSummary {
     pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
         let named = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
         (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
+    }
+
+    /// An upper bound of the offset that the replay can extend a log to.
+    pub fn end_offset(&self, id: &TopicIdPartition) -> Offset {
+        self.end_offsets.get(id).copied().unwrap_or(Offset::ZERO)
     }
 
     /// Whether the journal holds or names every batch of a log, from offset 0 on.

@@ -6,9 +6,9 @@
 //! before it a restart begins anew from the old generation, after it the old one is removed.
 
 use crate::{
-    disk::{BLOCK, Disk, DiskFile, OpenMode},
+    disk::{BLOCK, DELETED_ENDING, Disk, DiskFile, OpenMode},
     error::StorageError,
-    journal::{FILE_HEADER_BYTES, FILE_SUFFIX},
+    journal::{CommitSeq, FILE_HEADER_BYTES, FILE_SUFFIX, Scan},
     partition::directory::write_file,
 };
 use std::{
@@ -66,17 +66,43 @@ impl Layout {
         data_dir.join("shards").join(self.generation.to_string())
     }
 
-    /// Removes what another generation than this one has left behind.
-    pub async fn remove_others<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+    /// Removes the generation that this one has just replaced. It is renamed first, so that a start can finish the removal.
+    pub async fn remove_previous<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
+        let (shards, previous) = (data_dir.join("shards"), self.generation - 1);
+        let renamed = shards.join(format!("{previous}{DELETED_ENDING}"));
+        disk.rename(&shards.join(previous.to_string()), &renamed).await?;
+        disk.sync_dir(&shards).await?;
+        remove_tree(disk, &renamed).await
+    }
+
+    /// Finishes a [`remove_previous`](Self::remove_previous) that was interrupted.
+    pub async fn finish_removal<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         let shards = data_dir.join("shards");
-        let own = self.generation.to_string();
         for entry in disk.list(&shards).await? {
-            if entry.is_dir && entry.name != own {
+            if entry.is_dir && entry.name.ends_with(DELETED_ENDING) {
                 remove_tree(disk, &shards.join(entry.name)).await?;
             }
         }
         Ok(())
+    }
+
+    /// Removes the journals that a failed migration from this generation has created. One commit in any of them keeps them all,
+    /// because then the layout file is not to be trusted.
+    pub async fn remove_abandoned<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
+        let directory = Layout { generation: self.generation + 1, ..*self }.generation_dir(data_dir);
+        let shards = match disk.list(&directory).await {
+            Err(error) if error.is_not_found() => return Ok(()),
+            shards => shards?,
+        };
+        for shard in shards {
+            let journal = directory.join(shard.name).join("journal");
+            if !Scan::open(disk.clone(), &journal).await.is_ok_and(|scan| scan.last() == CommitSeq::NONE) {
+                return Ok(());
+            }
+        }
+        tracing::info!(path = %directory.display(), "removing the journals of an unfinished change of the number of shards");
+        remove_tree(disk, &directory).await
     }
 
     /// Removes what an interrupted migration to more shards has left in this generation.
@@ -112,14 +138,32 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
         read => Layout::parse(&read?),
     };
     let generations: Vec<u64> = numbered(&data_dir.join("shards"));
-    let generation =
-        match (stored.filter(|stored| generations.contains(&stored.generation)), &generations[..]) {
-            (_, []) => return Ok(None),
-            (Some(Layout { generation, .. }), _) | (None, &[generation]) => generation,
-            (None, _) => {
-                return Err(io::Error::other("its layout file is lost, and shards/ has several generations"));
-            }
-        };
+    let generation = match (
+        stored.filter(|stored| generations.contains(&stored.generation)),
+        &generations[..],
+    ) {
+        (_, []) => return Ok(None),
+        (Some(Layout { generation, .. }), _) | (None, &[generation]) => generation,
+        (None, _) => {
+            return Err(io::Error::other(
+                "its layout file is lost, and shards/ has several generations. If the last change of the number of \
+                     cores has failed, move the highest one out of shards/, and otherwise all others",
+            ));
+        }
+    };
+    // A generation takes its first commit after the layout file names it. A migration would delete this one.
+    let is_written = |generation| {
+        let layout = Layout { generation, shards: 0 };
+        let shards = numbered(&layout.generation_dir(data_dir));
+        shards.into_iter().any(|shard| has_commits(&layout.shard_dir(data_dir, shard).join("journal")))
+    };
+    if let Some(newer) = generations.iter().find(|newer| **newer > generation && is_written(**newer)) {
+        return Err(io::Error::other(format!(
+            "its layout file names shards/{generation}, but the newer shards/{newer} has been in use. If only layout and \
+             shards/ were restored, move shards/{generation} out of shards/. If a whole backup was copied over the \
+             directory, it now mixes old and new files: keep it, and restore the backup to an empty directory"
+        )));
+    }
     let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
     let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
     // Older releases leave the shards of an interrupted migration in place. Those have never taken a commit.
@@ -178,7 +222,7 @@ mod tests {
     use futures::executor::block_on;
 
     #[test]
-    fn a_layout_comes_back_and_others_can_be_removed() {
+    fn a_layout_round_trips_and_only_the_previous_generation_is_removed() {
         block_on(async {
             let disk = SimDisk::new(1);
             let data = Path::new("/data");
@@ -192,9 +236,12 @@ mod tests {
                 assert_eq!(Layout::read(&disk, data).await.unwrap(), Some(layout));
             }
             disk.open(&old.shard_dir(data, 0).join("x"), OpenMode::CREATE).await.unwrap();
-            new.remove_others(&disk, data).await.unwrap();
+            for other in ["shards/2", "shards/3.saved"] {
+                disk.create_dir_all(&data.join(other)).await.unwrap();
+            }
+            new.remove_previous(&disk, data).await.unwrap();
             let left = disk.list(&data.join("shards")).await.unwrap();
-            assert_eq!(left.iter().map(|e| e.name.as_str()).collect::<Vec<_>>(), ["4"]);
+            assert_eq!(left.iter().map(|e| e.name.as_str()).collect::<Vec<_>>(), ["2", "3.saved", "4"]);
         });
     }
 }

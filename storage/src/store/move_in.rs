@@ -9,7 +9,7 @@ use crate::{
     partition::{
         directory::{or_gone, remove_directory},
         log::{LogInner, PartitionLog},
-        recover::{Evidence, LogFault},
+        recover::{Closure, Evidence, LogFault},
     },
     record_log::decode_file,
     retained::Place,
@@ -147,7 +147,7 @@ impl<D: Disk> ShardStore<D> {
         shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
         or_gone(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
 
-        let evidence = Evidence { is_clean: true, ..Evidence::default() };
+        let evidence = Evidence { closure: Closure::Handover, ..Evidence::default() };
         match log.recover(checkpoint.as_ref(), Some(log.survey().await?), evidence).await {
             Ok(_) => {
                 log.sync_findings().await?;

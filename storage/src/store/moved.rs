@@ -53,7 +53,10 @@ impl<D: Disk> ShardStore<D> {
         let mut last = None;
         for id in moved.keys() {
             assert!((self.shared.config.topic_status)(*id).is_live(), "{id} was not reassigned");
-            last = Some(self.tell_deleted(id, Offset::ZERO, LeaderEpoch::default()).await?);
+            // The journals of a migration are new. A commit in one would show that the migration has finished.
+            if !self.shared.switches.migrating.get() {
+                last = Some(self.tell_deleted(id, Offset::ZERO, LeaderEpoch::default()).await?);
+            }
         }
         if let Some(commit) = last {
             self.durable(commit).await?;

@@ -20,7 +20,7 @@ use crate::{
         directory::{METADATA_FILE, parse_metadata, remove_directory, write_file},
         log::{LogInner, directory_name},
         producer_state::ProducerBatch,
-        recover::{Evidence, LogFault},
+        recover::{Closure, Evidence, LogFault},
         segment::parse_file_name,
         state::{Availability, PlacedBatch},
         tail::{TailBatch, whole_seconds},
@@ -179,7 +179,7 @@ async fn recover_some<D: Disk>(
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let mut with_salvaged: Vec<_> =
         surveyed.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
-    let is_clean = report.was_clean;
+    let closure = if report.was_clean { Closure::Clean } else { Closure::Crash };
     let mut opening = stream::iter(surveyed)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);
@@ -199,9 +199,9 @@ async fn recover_some<D: Disk>(
                 let directory = if is_discarded { discard(&log, directory).await? } else { directory };
                 let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
                 let is_journaled = checkpoints.were_found && journal.has_whole_log(&log.id);
-                let scanned_bytes = log
-                    .recover(checkpoint, directory, Evidence { proven_end, is_journaled, is_clean })
-                    .await?;
+                let evidence =
+                    Evidence { proven_end, journal_end: journal.end_offset(&log.id), is_journaled, closure };
+                let scanned_bytes = log.recover(checkpoint, directory, evidence).await?;
                 if is_orphan {
                     log.mark_incomplete(why);
                 }
@@ -231,7 +231,8 @@ async fn recover_some<D: Disk>(
             }
             Err(LogFault::Damaged(why)) => {
                 // Even if the journal has nothing of it, the next start has to look behind its checkpoint.
-                if !is_clean && names.contains(&directory_name(&log.topic, log.id.partition)) {
+                if closure == Closure::Crash && names.contains(&directory_name(&log.topic, log.id.partition))
+                {
                     write_salvage_file(&log, Offset(i64::MAX), &[]).await?;
                 }
                 log.state.borrow_mut().last_known(checkpoint.cloned());

@@ -11,6 +11,7 @@ use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
 use crate::partition::segment::SegmentMeta;
 use crate::retained::{Place, Retained};
+use crate::store::ShardStore;
 use crate::store::config::TopicStatus;
 use crate::store::drain::Target;
 use crate::store::shared::Shared;
@@ -18,6 +19,26 @@ use crate::store::strays::{STRAYS, directories};
 use crate::types::{PartitionId, TopicIdPartition};
 
 type Directories = BTreeMap<TopicIdPartition, PathBuf>;
+
+impl<D: Disk> ShardStore<D> {
+    /// Whether a start has found a retained file whose spans are unknown. Only reading all segments shows which have holes.
+    pub fn needs_scrub(&self) -> bool {
+        self.shared.retained.is_unverified()
+    }
+
+    /// To be called when all segments have been verified since the store was opened.
+    ///
+    /// # Errors
+    /// The disk has failed, or the store is closing. The next start needs the scrub again.
+    pub async fn finish_scrub(&self) -> Result<(), ReadError> {
+        // The damage that it has found must be durable first.
+        let logs: Vec<_> = self.shared.logs.borrow().iter().flatten().cloned().collect();
+        for log in logs.iter().filter(|log| log.state.borrow().needs_checkpoint_for_repair()) {
+            self.checkpoint_log(log, |_| {}).await?;
+        }
+        Ok(self.shared.retained.mark_verified().await?)
+    }
+}
 
 impl<D: Disk> Shared<D> {
     /// Copies what an old shard has retained for this shard's logs, before they are recovered. All new shards read its files, so none changes them.
@@ -30,9 +51,7 @@ impl<D: Disk> Shared<D> {
                 targets.insert(log.id, log.directory());
             }
         }
-        if self.config.shard == 0 {
-            self.keep_damaged_files(old).await?;
-        }
+        self.keep_damaged_files(old).await?;
         self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await
     }
 
@@ -79,10 +98,17 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Links the files whose spans are unknown into `strays/`.
+    /// Links the files whose spans are unknown into `strays/`, and calls for a scrub to find their holes.
     pub(super) async fn keep_damaged_files(&self, retained: &Retained<D>) -> Result<(), StorageError> {
-        for file in retained.damaged_files() {
-            self.keep_retained(retained, file).await?;
+        let files = retained.damaged_files();
+        if retained.is_unverified() || !files.is_empty() {
+            self.retained.mark_unverified().await?;
+        }
+        // All new shards see the files of an old one.
+        if !self.switches.migrating.get() || self.config.shard == 0 {
+            for file in files {
+                self.keep_retained(retained, file).await?;
+            }
         }
         Ok(())
     }

@@ -87,11 +87,16 @@ impl<D: Disk> ShardStore<D> {
         if is_migrating {
             // A migration that a crash has interrupted begins anew.
             remove_stale(&disk, &dir).await?;
+        } else if stored.is_some() && config.shard == 0 {
+            layout.remove_abandoned(&disk, &data_dir).await?;
         }
         disk.create_dir_all(&data_dir.join("topics")).await?;
         disk.create_dir_all(&dir).await?;
         if stored.is_none() && config.shard == 0 {
             layout.write(&disk, &data_dir).await?;
+        }
+        if old.generation > 0 && config.shard == 0 {
+            Layout::finish_removal(&disk, &data_dir).await?;
         }
 
         let (checkpoint_log, mut checkpoints) =
@@ -509,7 +514,7 @@ impl<D: Disk> ShardStore<D> {
         if config.shard == 0 {
             self.layout.remove_surplus(&self.shared.disk, &config.data_dir).await?;
             self.layout.write(&self.shared.disk, &config.data_dir).await?;
-            self.layout.remove_others(&self.shared.disk, &config.data_dir).await?;
+            self.layout.remove_previous(&self.shared.disk, &config.data_dir).await?;
         }
         self.shared.switches.migrating.set(false);
         Ok(())

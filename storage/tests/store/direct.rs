@@ -184,7 +184,7 @@ async fn rate_of_large_batches(dir: &Path, large_batch_bytes: usize) -> (f64, St
     }
 }
 
-/// Prints figures; run it alone, in release: `cargo test --release -p storage --test store large_batches -- --ignored --nocapture`.
+/// Prints figures; run it alone, in release: `cargo test --release -p storage-tests --test store large_batches -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn figures_of_large_batches_with_and_without_the_journal() {
@@ -203,7 +203,7 @@ fn figures_of_large_batches_with_and_without_the_journal() {
     }
 }
 
-/// Prints figures; run it alone, in release: `cargo test --release -p storage --test store figures -- --ignored --nocapture`.
+/// Prints figures; run it alone, in release: `cargo test --release -p storage-tests --test store figures -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn figures_of_the_flusher_and_of_many_partitions() {

@@ -23,6 +23,7 @@ mod large;
 mod linked_backup;
 mod moved;
 mod moves;
+mod partial_restore;
 mod producer_limit;
 mod recreated;
 mod recycled;

@@ -69,6 +69,19 @@ fn a_partition_that_has_moved_away_keeps_nobody_from_starting_and_leaves_nothing
 }
 
 #[test]
+fn an_unfinished_change_of_shards_writes_no_commit_for_a_moved_partition() {
+    let disk = with_both(true);
+    let mut run = Run::open(&disk, small_store_config(0, 2), wanted(&[1])).unwrap();
+    let moved = run.pool.run_until(run.store.remove_moved(is_held(&[1]), |_| true)).unwrap();
+    assert_eq!(moved, [wanted(&[0])[0].id()]);
+    drop(run);
+    let disk = disk.crash(Survival::Nothing, 3);
+    let run = Run::open(&disk, small_store_config(0, 1), wanted(&[1])).unwrap();
+    assert_eq!(run.log(&wanted(&[1])[0]).offsets().log_end_offset, Offset(8));
+    assert!(!disk.files().iter().any(|path| path.starts_with("/data/shards/1")), "it counts as abandoned");
+}
+
+#[test]
 fn what_belongs_to_another_shard_or_to_an_unknown_topic_is_left_to_others() {
     let disk = with_both(true);
     let mut run = Run::open(&disk, small_store_config(0, 1), wanted(&[0, 1])).unwrap();

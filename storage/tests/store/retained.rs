@@ -7,7 +7,7 @@ use protocol::records::BatchOptions;
 use storage::clock::{MonotonicMs, ProvenWallClockMs};
 use storage::data_dir::FormatVersion;
 use storage::disk::sim::{SimOp, Survival};
-use storage::disk::{BLOCK, SimDisk};
+use storage::disk::{BLOCK, Disk, SimDisk};
 use storage::journal::Durability;
 use storage::retained::SegmentFile;
 use storage::store::{JournalBypass, TopicStatus, remove_gone_partitions};
@@ -343,6 +343,63 @@ fn a_file_without_its_index_is_kept_for_the_operator() {
 }
 
 #[test]
+fn a_lost_index_calls_for_a_scrub_until_one_has_finished() {
+    let topic = Topic::new(config()).restart(config(), |_| ());
+    assert!(!topic.run.store.needs_scrub());
+    let mut topic = topic.restart(config(), |disk| remove(disk, &index_of(&data_files(disk)[1]))).crash();
+    assert!(topic.run.store.needs_scrub());
+    for spec in &topic.specs {
+        let log = topic.run.log(spec);
+        scrub(&mut topic.run, &log);
+    }
+    topic.run.pool.run_until(topic.run.store.finish_scrub()).unwrap();
+    assert!(!topic.run.store.needs_scrub());
+    assert_eq!(topic.crash().run.store.stats().damaged_partitions, PARTITIONS);
+}
+
+#[test]
+fn every_new_shard_inherits_the_need_for_a_scrub() {
+    for restarts in 0..2 {
+        let mut topic = Topic::new(config());
+        remove(&topic.disk, &index_of(&data_files(&topic.disk)[1]));
+        for _ in 0..restarts {
+            topic = topic.restart(config(), |_| ());
+        }
+        assert!(
+            topic.restart(small_store_config(1, 2), |_| ()).run.store.needs_scrub(),
+            "{restarts} restarts"
+        );
+    }
+}
+
+#[test]
+fn the_manuals_steps_restore_a_lost_file_after_its_segments_were_salvaged() {
+    fn repair_alone(topic: &mut Topic) {
+        for spec in &topic.specs {
+            let (log, nobody) = (topic.run.log(spec), Peer { content: Vec::new(), lacking: 0..i64::MAX });
+            topic.run.pool.run_until(topic.run.store.repair(&log, &nobody)).unwrap();
+        }
+    }
+    for number in 0..data_files(&Topic::new(config()).disk).len() {
+        let topic = Topic::new(config());
+        let data = data_files(&topic.disk)[number].clone();
+        let backup = [index_of(&data), data.clone()].map(|path| (topic.disk.content(&path).unwrap(), path));
+        let mut topic = topic.restart(config(), |disk| remove(disk, &data));
+        repair_alone(&mut topic);
+        let mut topic = topic.restart(config(), |disk| {
+            for damaged in files(disk, "/data/topics", "damaged") {
+                futures::executor::block_on(disk.rename(&damaged, &damaged.with_extension(""))).unwrap();
+            }
+            backup.iter().for_each(|(content, path)| write(disk, path, content));
+            remove(disk, &index_of(&data).with_extension("index.lost"));
+        });
+        repair_alone(&mut topic);
+        assert_eq!(topic.run.store.stats().damaged_partitions, 0, "file {number}");
+        topic.assert_readable();
+    }
+}
+
+#[test]
 fn the_loss_of_a_file_that_was_being_drained_spares_what_was_copied() {
     let mut topic = Topic::new(config());
     topic.run.pool.run_until(topic.run.store.flush()).unwrap();
@@ -500,6 +557,20 @@ fn the_number_of_shards_does_not_begin_to_change_without_space_for_all_spans() {
     let opened = Run::open(&disk, small_store_config(0, 2), specs[..PARTITIONS / 2].to_vec());
     assert!(opened.is_err_and(|error| error.is_out_of_space()));
     assert!(contents(&disk, &segments(&disk)) == before);
+    assert_ne!(files(&disk, "/data/shards/1", "journal"), Vec::<PathBuf>::new());
+    let _former = Run::open(&disk, config(), specs).unwrap();
+    assert_eq!(files(&disk, "/data/shards/1", "journal"), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn an_outdated_layout_file_does_not_remove_journals_that_have_commits() {
+    let (topic, layout) = (Topic::new(config()), Path::new("/data/layout"));
+    let outdated = topic.disk.content(layout).unwrap();
+    let mut topic = topic.restart(StoreConfig { shards: 2, ..config() }, |_| ());
+    topic.run.pool.run_until(topic.run.store.finish_migration()).unwrap();
+    topic.produce(1, 100);
+    let topic = topic.restart(config(), |disk| write(disk, layout, &outdated));
+    assert_ne!(files(&topic.disk, "/data/shards/1", "journal"), Vec::<PathBuf>::new());
 }
 
 #[test]

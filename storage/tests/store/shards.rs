@@ -1,11 +1,15 @@
 //! A restart with another number of shards.
 
 use crate::harness::*;
+use futures::executor::block_on;
 use protocol::records::BatchOptions;
 use std::rc::Rc;
 use storage::{
     Offset, PartitionSpec, StoreConfig,
-    disk::{SimDisk, sim::Survival},
+    disk::{
+        Disk, SimDisk,
+        sim::{SimOp, Survival},
+    },
 };
 
 const PARTITIONS: usize = 4;
@@ -92,6 +96,27 @@ fn a_migration_removes_the_shards_of_an_interrupted_one() {
     }
     let has_files = |shard: &str| disk.files().iter().any(|path| path.starts_with(shard));
     assert!(has_files("/data/shards/1/1") && !has_files("/data/shards/1/2"));
+}
+
+#[test]
+fn a_start_finishes_the_removal_of_a_replaced_generation_and_keeps_any_other() {
+    let specs = [spec(0, &Rc::new(small_log_config()))];
+    let generations = |disk: &SimDisk| -> Vec<_> {
+        block_on(disk.list("/data/shards".as_ref())).unwrap().into_iter().map(|entry| entry.name).collect()
+    };
+    let interrupt = |successes| {
+        let disk = SimDisk::new(1);
+        drop(open_all(&disk, 1, &specs, true));
+        let mut runs = open_all(&disk, 2, &specs, false);
+        disk.fail_after(SimOp::Meta, successes);
+        let Run { pool, store, .. } = &mut runs[0];
+        assert!(pool.run_until(store.finish_migration()).is_err());
+        disk.crash(Survival::Everything, 1)
+    };
+    let disk = (0..).map(interrupt).find(|disk| generations(disk) == ["0.deleted", "1"]).unwrap();
+    block_on(disk.create_dir_all("/data/shards/0".as_ref())).unwrap();
+    drop(open_all(&disk, 2, &specs, true));
+    assert_eq!(generations(&disk), ["0", "1"]);
 }
 
 #[test]

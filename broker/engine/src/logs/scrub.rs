@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime as runtime;
-use storage::Offset;
+use storage::{Offset, ReadError};
 use uuid::Uuid;
 
 use super::host::LogsHost;
@@ -19,6 +19,17 @@ const SEGMENT_COST_BYTES: usize = 16 << 10;
 
 /// Runs until the shard closes.
 pub async fn run<H: LogsHost>(shard: Rc<H>) {
+    if shard.store().needs_scrub() {
+        broker_log::warn!(
+            shard = shard.shard_id().0,
+            "verifying all segments, because a retained journal file is unusable"
+        );
+        if pass(&*shard, 0, async |_| runtime::yield_now().await).await
+            && let Err(error) = shard.store().finish_scrub().await
+        {
+            broker_log::warn!(%error, "cannot record that the segments are verified");
+        }
+    }
     let bytes_per_second = shard.config().log_scrub_bytes_per_second.0 as f64 / shard.count() as f64;
     if bytes_per_second == 0.0 {
         return;
@@ -35,8 +46,9 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
 }
 
 /// Verifies all logs once, from the one at position `first` on, wrapping around. `pace` is awaited with the size of each read.
-pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usize)) {
-    let mut ids = shard.store().partitions();
+/// Returns false if a disk error or the shutdown has left segments unread.
+pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usize)) -> bool {
+    let (mut ids, mut is_complete) = (shard.store().partitions(), true);
     let first = first % ids.len().max(1);
     ids.rotate_left(first);
     for id in ids {
@@ -44,9 +56,11 @@ pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usiz
         while let Some((log, at)) = shard.store().partition(&id).zip(from).filter(|_| !shard.is_closing()) {
             from = log.verify_segment(at, &pace).await.unwrap_or_else(|error| {
                 broker_log::debug!(partition = %id, %error, "cannot scrub a log");
+                is_complete &= !matches!(error, ReadError::Storage(_));
                 None
             });
             pace(SEGMENT_COST_BYTES).await;
         }
     }
+    is_complete && !shard.is_closing()
 }
