@@ -16,16 +16,18 @@ import time
 
 from batches import batches
 from certificates import Certificates
+from comparison import kafka
 from console import console
 from curve import curve, write_svg
 from fallback import fallback
 from kafka import Kafka
-from machine import Broker, Discard, Machine, finished, settle
+from machine import Broker, Discard, Machine, mean_commit_ms, settle
 from perf_test import perf_test
 from queues import queues
 from schemas import schemas
 from shards import shards
 from small import small
+from tail import tail
 from throttled import throttled
 from tiering import tiering
 from zookeeper import zookeeper
@@ -91,11 +93,6 @@ def machine_limits(machine, figures, options):
     figures.add("limits: 100 B round trip + 4 KiB write with fsync, p50", (limits["ping_pong_p50_ns"] + small_write_ns(limits)) / MS, "ms")
     for key, quantile in (("p50", "p50"), ("p99", "p99"), ("p999", "p99.9")):
         figures.add(f"limits: baseline latency at 1,000/s: {quantile}", limits[f"synced_record_{key}_ns"] / MS, "ms")
-
-
-def mean_commit_ms(before, after):
-    commits = after["broker_journal_commit_time_ms_count"] - before["broker_journal_commit_time_ms_count"]
-    return (after["broker_journal_commit_time_ms_sum"] - before["broker_journal_commit_time_ms_sum"]) / max(1, commits)
 
 
 def latency(machine, figures, options):
@@ -195,41 +192,6 @@ def million(machine, figures, options):
         figures.add("max sustained rate of 100 B records, in steps of 0.5 M/s", kept_up, "M/s")
 
 
-def tail(machine, figures, options):
-    """Latency of a producer with a tailing consumer at 2,000/s, alone and during a catch-up read by an idle-priority consumer on the same core."""
-    disk = machine.limits()
-    # Enough for a scan of 12 s.
-    seconds = f"{options.tail_fill_seconds or max(10, round(12 * disk['disk_read_bytes_per_second'] / disk['segments_bytes_per_second']))}s"
-    paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "tail", "--partitions", "1", "--producers", "1", "--consumers", "1", "--duration", "5s", "--warmup", "1s"]
-    scan = ["--topic", "scan", "--from", "beginning"]
-    with machine.broker() as broker:
-        filled = broker.bench("produce", "--topic", "scan", "--rate", "max", "--size", "1KiB", "--batch-bytes", "256KiB", "--partitions", "8", "--connections", "4", "--duration", seconds, "--warmup", "0s")
-        figures.add("catch-up read size", filled["payload_bytes"] / GB, "GB")
-        limits = machine.limits("2k")
-        for name, key in (("", "synced_record"), (", with concurrent reads", "beside_reads")):
-            for quantile in ("p50", "p99"):
-                figures.add(f"limits: baseline latency at 2,000/s{name}: {quantile}", limits[f"{key}_{quantile}_ns"] / MS, "ms")
-        figures.add("limits: throughput of the concurrent reads", limits["reads_beside_bytes_per_second"] / GB, "GB/s")
-        alone = broker.bench("produce", *paced)
-        figures.latency("produce at 2,000/s with a tailing consumer", alone)
-        figures.throughput("catch-up read alone", broker.bench("consume", *scan), limits["disk_read_bytes_per_second"], "the direct read limit")
-        scanning = broker.bench_aside("consume", *scan)
-        try:
-            time.sleep(0.5)
-            before = broker.metrics()
-            beside = broker.bench("produce", *paced)
-            after = broker.metrics()
-            was_over = scanning.poll() is not None
-        finally:
-            scanned = finished(scanning)
-        if was_over:
-            raise RuntimeError("the catch-up read finished before the producer: increase --tail-fill-seconds")
-        figures.latency("produce during a catch-up read", beside)
-        figures.add("produce during a catch-up read: p99 relative to no catch-up read", beside["latency"]["p99_ns"] / alone["latency"]["p99_ns"], "")
-        figures.add("produce during a catch-up read: mean journal commit time", mean_commit_ms(before, after), "ms")
-        figures.throughput("catch-up read during produce", scanned, limits["disk_read_bytes_per_second"], "the direct read limit")
-
-
 def scrub(machine, figures, options):
     """Latency of a producer at 2,000/s with and without a scrub at the default rate. Two brokers alternate, because the disk's p99 drifts within seconds."""
     paced = ["--rate", "2k", "--size", "1KiB", "--linger-ms", "0", "--topic", "paced", "--partitions", "1", "--producers", "1", "--duration", "2s", "--warmup", "500ms"]
@@ -294,22 +256,6 @@ def placement(machine, figures, options):
             if wanted[where]:
                 wanted[where] -= 1
                 figures.throughput(f"partition placement: {where}, max throughput with 64 KiB batches", full)
-
-
-def kafka(machine, figures, options):
-    """Produce latency of this broker (fsync before acknowledging) and of Apache Kafka with default settings (no fsync), after a warm-up."""
-    loads = {
-        "1 KiB at 1,000/s": ["--topic", "one", "--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "1"],
-        "1 KiB at 1,000/s, 100 partitions": ["--topic", "hundred", "--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "100"],
-        "300,000/s of 100 B": ["--topic", "small", "--rate", "300k", "--size", "100", "--partitions", "16"],
-        "1 M/s of 100 B": ["--topic", "million", "--rate", "1M", "--size", "100", "--partitions", "16"],
-    }
-    for name, serve in (("Apache Kafka", lambda: Kafka(machine, options.kafka_jars)), ("this broker", machine.broker)):
-        with serve() as served:
-            for arguments in loads.values():
-                served.bench("produce", *arguments, "--duration", "6s", "--warmup", "0s")
-            for load, arguments in loads.items():
-                figures.latency(f"{load}: {name}", served.bench("produce", *arguments, "--duration", "5s", "--warmup", "2s"))
 
 
 def tls(machine, figures, options):

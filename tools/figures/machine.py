@@ -11,6 +11,7 @@ import time
 import urllib.request
 
 READY_SECONDS = 60
+DRAIN_SECONDS = 600
 
 
 class Machine:
@@ -62,6 +63,12 @@ def finished(process):
     if process.returncode != 0:
         raise RuntimeError(f"{' '.join(process.args)}: exit status {process.returncode}: {errors[-2000:]}")
     return json.loads(out)
+
+
+def mean_commit_ms(before: dict[str, float], after: dict[str, float]) -> float:
+    """The mean latency of journal commits between two readings of a broker's metrics."""
+    commits = after["broker_journal_commit_time_ms_count"] - before["broker_journal_commit_time_ms_count"]
+    return (after["broker_journal_commit_time_ms_sum"] - before["broker_journal_commit_time_ms_sum"]) / max(1, commits)
 
 
 class Served:
@@ -150,6 +157,14 @@ class Broker(Served):
         self.process.terminate()
         self.process.wait()
         return float(self.launch())
+
+    def wait_until_drained(self) -> None:
+        """Waits until it has no retained journal files."""
+        deadline = time.monotonic() + DRAIN_SECONDS
+        while self.metrics().get("broker_journal_retained_files"):
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"the broker still has retained journal files after {DRAIN_SECONDS} s")
+            time.sleep(0.5)
 
     def ask(self, path, body=None):
         """What the admin port answers below /v1/; with a body it is a POST."""

@@ -11,7 +11,6 @@ import json
 import re
 import statistics
 import subprocess
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -94,8 +93,8 @@ def compare(machines: list[Machine], loads: dict[str, Load], turns: int, *argume
         brokers = [stack.enter_context(machine.broker(*arguments, certificates=certificates)) for machine in machines]
         for name, load in loads.items():
             # Draining would count against the next load.
-            while any(broker.metrics().get("broker_journal_retained_files") for broker in brokers):
-                time.sleep(0.5)
+            for broker in brokers:
+                broker.wait_until_drained()
             # The first run creates the topics and touches the memory.
             _, *runs = (cpu_per_operation(brokers[::order], load)[::order] for order in ((-1) ** turn for turn in range(turns + 1)))
             old, new = (statistics.median(costs) for costs in zip(*runs))

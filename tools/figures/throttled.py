@@ -46,10 +46,8 @@ def measure(broker: Broker, volume: Volume, figures: Any, name: str, load: list[
     figures.throughput(name, result)
     figures.add(f"{name}, relative to buffered writes", result["payload_bytes_per_second"] / baseline, "")
     figures.add(f"{name}: bytes on disk per byte", (volume.written_bytes() - before) / result["payload_bytes"], "")
-    figures.latency(f"{name}, at 80 MB/s", produce("78k", 4))
     retained, began = catch_up_rate(broker), time.monotonic()
-    while broker.metrics()["broker_journal_retained_files"]:
-        time.sleep(0.5)
+    broker.wait_until_drained()
     figures.add(f"{name}: time until it is drained", time.monotonic() - began, "s")
     figures.add(f"{name}: catch-up read", retained / 1e6, "MB/s")
     figures.add(f"{name}: catch-up read relative to segments", retained / catch_up_rate(broker), "")
