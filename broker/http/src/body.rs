@@ -8,7 +8,7 @@ use hyper::body::{Body as _, Incoming};
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::limits::{MEMORY, Shortage, account};
+use crate::limits::{MEMORY, Share, Shortage, account};
 
 /// The limit for a body, or for one object of a stream.
 pub const BYTES_MAX: usize = 8 << 20;
@@ -66,8 +66,7 @@ impl Body {
         }
     }
 
-    /// The next chunk, which the caller must charge.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let frame = match self {
             Body::Complete(bytes) => return Ok(bytes.take()),
             Body::Incoming(stream) => stream.frame().await.transpose(),
@@ -77,49 +76,82 @@ impl Body {
     }
 
     /// Reads the body, and charges [`COPIES`] of it to the request.
-    ///
-    /// A large body first waits for all its memory, so that partial bodies cannot fill the budget. A slow one then gives back what it
-    /// does not use yet.
     pub async fn read_all(&mut self) -> Result<Vec<u8>, BodyError> {
-        let length = self.known_length();
-        if length > BYTES_MAX {
+        if self.known_length() > BYTES_MAX {
             return Err(too_large());
         }
-        let (mut buffer, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
-        let (mut memory, mut lease_end) = (MEMORY.empty(account::tenant()), None);
-        loop {
-            let chunk = match timeout_at(lease_end.unwrap_or(deadline), self.next()).await {
-                Ok(chunk) => chunk?,
-                Err(_) => {
-                    lease_end.take().ok_or_else(timed_out)?;
-                    memory.resize(buffer.len()).map_err(no_memory)?;
-                    continue;
-                }
-            };
-            let Some(chunk) = chunk else { break };
-            let received = buffer.len() + chunk.len();
-            if received > BYTES_MAX {
+        let (mut received, deadline) = (Received::new(self), Instant::now() + TIMEOUT);
+        while received.read_chunk(self, deadline).await? {
+            if received.bytes.len() > BYTES_MAX {
                 return Err(too_large());
             }
-            if memory.amount() == 0 && COPIES * received > account::FREE_BYTES {
-                let expected = if length == 0 { EXPECTED_BYTES } else { length };
-                memory =
-                    Box::pin(MEMORY.wait(account::tenant(), COPIES * expected)).await.map_err(no_memory)?;
-                lease_end = Some(Instant::now() + LEASE);
-            }
-            if (1..received).contains(&memory.amount()) {
-                memory.resize(received).map_err(no_memory)?;
-            }
-            buffer.extend_from_slice(&chunk);
         }
-        if memory.amount() == 0 {
-            return account::charge(COPIES * buffer.len()).map(|()| buffer).map_err(no_memory);
+        received.take(received.bytes.len()).await
+    }
+}
+
+/// The part of a body that has arrived and is not handled yet.
+///
+/// A large body first waits for all its memory, so that partial bodies cannot fill the budget. A slow one then gives
+/// back what it does not use yet.
+pub(crate) struct Received {
+    bytes: Vec<u8>,
+    expected_bytes: usize,
+    /// Empty while `bytes` is small enough to need no charge.
+    memory: Share,
+    lease_end: Option<Instant>,
+}
+
+impl Received {
+    pub fn new(body: &Body) -> Received {
+        let length = Some(body.known_length()).filter(|length| (1..=BYTES_MAX).contains(length));
+        Received {
+            bytes: Vec::new(),
+            expected_bytes: length.unwrap_or(EXPECTED_BYTES),
+            memory: MEMORY.empty(account::tenant()),
+            lease_end: None,
         }
-        let held = memory.split(COPIES * buffer.len());
-        let missing = COPIES * buffer.len() - held.amount();
-        drop(memory);
-        account::adopt(held);
-        account::reserve(missing).await.map_err(no_memory)?;
-        Ok(buffer)
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Appends the next chunk. Returns false at the end of the body.
+    pub async fn read_chunk(&mut self, body: &mut Body, deadline: Instant) -> Result<bool, BodyError> {
+        let chunk = loop {
+            if let Ok(chunk) = timeout_at(self.lease_end.unwrap_or(deadline), body.next()).await {
+                break chunk?;
+            }
+            self.lease_end.take().ok_or_else(timed_out)?;
+            self.memory = self.memory.split(self.bytes.len());
+        };
+        let Some(chunk) = chunk else { return Ok(false) };
+        let length = self.bytes.len() + chunk.len();
+        if self.memory.amount() == 0 && COPIES * length > account::FREE_BYTES {
+            let lease = MEMORY.wait(account::tenant(), COPIES * self.expected_bytes);
+            self.memory = Box::pin(lease).await.map_err(no_memory)?;
+            self.lease_end = Some(Instant::now() + LEASE);
+        }
+        if (1..length).contains(&self.memory.amount()) {
+            let covered = timeout_at(deadline, self.memory.cover_body(length)).await;
+            covered.map_err(|_| timed_out())?.map_err(no_memory)?;
+        }
+        self.bytes.extend_from_slice(&chunk);
+        Ok(true)
+    }
+
+    /// Removes the first `length` bytes, and charges [`COPIES`] of them to the request.
+    pub async fn take(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
+        let rest = self.bytes.split_off(length);
+        self.bytes.shrink_to(2 * length);
+        if self.memory.amount() == 0 {
+            account::charge(COPIES * length).map_err(no_memory)?;
+        } else {
+            self.memory.cover_body(COPIES * length + rest.len()).await.map_err(no_memory)?;
+            account::adopt(self.memory.split(COPIES * length));
+            (self.memory, self.lease_end) = (self.memory.split(rest.len()), None);
+        }
+        Ok(std::mem::replace(&mut self.bytes, rest))
     }
 }

@@ -146,12 +146,16 @@ pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
     if bytes <= FREE_BYTES {
         return charge(bytes);
     }
+    wait_for(bytes).await.map(adopt)
+}
+
+/// Like [`take`], but it waits.
+pub(crate) async fn wait_for(bytes: usize) -> Result<Share, Shortage> {
     let share = match with(|state| state.memory.amount()).filter(|held| *held > FREE_BYTES) {
-        Some(held) => Box::pin(MEMORY.wait_for_more(tenant(), held, bytes)).await?,
-        None => Box::pin(MEMORY.wait(tenant(), bytes)).await?,
+        Some(held) => Box::pin(MEMORY.wait_for_more(tenant(), held, bytes)).await,
+        None => Box::pin(MEMORY.wait(tenant(), bytes)).await,
     };
-    adopt(share);
-    Ok(())
+    share.inspect(|_| prepare(bytes))
 }
 
 /// Keeps a share of the current tenant until the end of the step.
@@ -172,11 +176,6 @@ pub(crate) fn transfer(bytes: usize) -> Result<Share, Shortage> {
     });
     let mut share = share.unwrap_or_else(|| MEMORY.empty(Tenant::default()));
     share.resize(bytes).map(|()| share)
-}
-
-/// Fails if `bytes` could never be granted in addition to the charge of this step, so that the client does not retry.
-pub(crate) fn check_fits(bytes: usize) -> Result<usize, Shortage> {
-    MEMORY.check_total(with(|state| state.memory.amount()).unwrap_or(0) + bytes).map(|()| bytes)
 }
 
 /// A share for memory that is released before the step ends, or in a loop.

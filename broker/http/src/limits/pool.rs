@@ -14,6 +14,8 @@ use super::{LOGGER, Tenant};
 const HELD_PER_FREE: usize = 3;
 /// The lower factor for new requests leaves room for those that have begun, which would otherwise wait for each other.
 const HELD_PER_FREE_AT_START: usize = 1;
+/// Likewise, bodies that are still being received leave room for handling the complete ones.
+const HELD_PER_FREE_FOR_BODIES: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a share is not granted.
@@ -49,6 +51,8 @@ pub struct Usage {
 
 struct Waiter {
     tenant: Tenant,
+    /// What its request keeps while it waits.
+    held: usize,
     amount: usize,
     held_per_free: usize,
     /// When each level of its tenant joined the queue or was last served. The lowest goes first.
@@ -127,8 +131,26 @@ impl FairPool {
     }
 
     fn fits(&self, state: &State, tenant: Tenant, amount: usize, held_per_free: usize) -> bool {
-        let Some(free) = self.capacity().checked_sub(state.used + amount) else { return false };
-        !self.has_reserve || state.held.get(&tenant.key()).unwrap_or(&0) + amount <= held_per_free * free
+        let held = state.held.get(&tenant.key()).unwrap_or(&0);
+        self.allows(state.used + amount, held + amount, held_per_free)
+    }
+
+    /// Whether a tenant may hold `held` while `used` is in use.
+    fn allows(&self, used: usize, held: usize, held_per_free: usize) -> bool {
+        self.capacity()
+            .checked_sub(used)
+            .is_some_and(|free| !self.has_reserve || held <= held_per_free * free)
+    }
+
+    /// Whether a request can reach `total` only if a waiting one gives up. Rejecting those ensures that the latest
+    /// waiter can proceed once the running requests have finished.
+    fn would_deadlock(&self, tenant: Tenant, total: usize, held_per_free: usize) -> bool {
+        let (mut used, mut held) = (total, total);
+        for waiter in self.lock().waiters.iter().filter(|waiter| !waiter.grant.is_closed()) {
+            used += waiter.held;
+            held += if waiter.tenant.key() == tenant.key() { waiter.held } else { 0 };
+        }
+        !self.allows(used, held, held_per_free)
     }
 
     /// Fails if `amount` would not fit into the empty pool.
@@ -142,7 +164,7 @@ impl FairPool {
     }
 
     /// Fails if one tenant could never hold `amount`.
-    pub(super) fn check_total(&self, amount: usize) -> Result<(), Shortage> {
+    fn check_total(&self, amount: usize) -> Result<(), Shortage> {
         self.check_size(amount, HELD_PER_FREE)
     }
 
@@ -173,28 +195,31 @@ impl FairPool {
 
     /// Waits for a share, at most for 10 s.
     pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
-        self.wait_within(tenant, amount, HELD_PER_FREE_AT_START).await
+        self.wait_within(tenant, 0, amount, HELD_PER_FREE_AT_START).await
     }
 
-    /// Like [`FairPool::wait`], for a request that already holds `held`.
+    /// Like [`FairPool::wait`], for a request that already holds `held`. It fails at once instead of causing a deadlock.
     pub(super) async fn wait_for_more(
         &'static self,
         tenant: Tenant,
         held: usize,
         more: usize,
     ) -> Result<Share, Shortage> {
-        self.check_total(held + more)?;
-        self.wait_within(tenant, more, HELD_PER_FREE).await
+        self.wait_within(tenant, held, more, HELD_PER_FREE).await
     }
 
     async fn wait_within(
         &'static self,
         tenant: Tenant,
+        held: usize,
         amount: usize,
         held_per_free: usize,
     ) -> Result<Share, Shortage> {
-        self.check_size(amount, held_per_free)?;
-        let granted = match self.take_or_enqueue(tenant, amount, held_per_free) {
+        self.check_size(held + amount, held_per_free)?;
+        if held > 0 && self.would_deadlock(tenant, held + amount, held_per_free) {
+            return Err(self.reject(Shortage::Exhausted(self.name)));
+        }
+        let granted = match self.take_or_enqueue(tenant, held, amount, held_per_free) {
             Ok(share) => return Ok(share),
             Err(granted) => tokio::time::timeout(QUEUE_TIMEOUT, granted).await,
         };
@@ -204,6 +229,7 @@ impl FairPool {
     fn take_or_enqueue(
         &'static self,
         tenant: Tenant,
+        held: usize,
         amount: usize,
         held_per_free: usize,
     ) -> Result<Share, oneshot::Receiver<Share>> {
@@ -219,7 +245,7 @@ impl FairPool {
             let levels = waiter.common_levels(tenant);
             turns[..levels].copy_from_slice(&waiter.turns[..levels]);
         }
-        state.waiters.push(Waiter { tenant, amount, held_per_free, turns, grant });
+        state.waiters.push(Waiter { tenant, held, amount, held_per_free, turns, grant });
         Err(granted)
     }
 
@@ -276,6 +302,20 @@ impl Share {
         Ok(())
     }
 
+    /// Waits until it is at least `amount`, for a request body that is being received.
+    pub(crate) async fn cover_body(&mut self, amount: usize) -> Result<(), Shortage> {
+        if amount > self.amount {
+            let more = self.pool.wait_within(
+                self.tenant,
+                self.amount,
+                amount - self.amount,
+                HELD_PER_FREE_FOR_BODIES,
+            );
+            self.merge(Box::pin(more).await?);
+        }
+        Ok(())
+    }
+
     /// Shrinking always succeeds.
     pub fn resize(&mut self, amount: usize) -> Result<(), Shortage> {
         if amount > self.amount {
@@ -318,7 +358,22 @@ impl fmt::Debug for Share {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn a_request_that_could_only_wait_for_other_waiters_is_rejected_at_once() {
+        static POOL: FairPool = FairPool::with_reserve("test", 100);
+        let tenant = Tenant::default();
+        let [_waiting, rejected] = [35, 35].map(|amount| POOL.take(tenant, amount).unwrap());
+        assert!(!POOL.would_deadlock(tenant, 45, HELD_PER_FREE), "the other one may finish");
+        let mut granted = POOL.take_or_enqueue(tenant, 35, 10, HELD_PER_FREE).unwrap_err();
+        let outcome = POOL.wait_for_more(tenant, 35, 10).now_or_never().unwrap();
+        assert_eq!(outcome.unwrap_err(), Shortage::Exhausted("test"));
+        drop(rejected);
+        assert_eq!(granted.try_recv().unwrap().amount(), 10);
+    }
 
     #[test]
     fn each_tenant_leaves_a_part_for_the_next() {
@@ -340,9 +395,9 @@ mod tests {
             [(1, "a", "x"), (1, "a", "x"), (1, "a", "x"), (1, "a", "y"), (1, "b", "x"), (2, "a", "x")];
         let mut queue = logins.map(|(host, user, password)| {
             let tenant = Tenant::of_login([10, 0, 0, host].into(), user, password.as_bytes());
-            POOL.take_or_enqueue(tenant, 1, 1).unwrap_err()
+            POOL.take_or_enqueue(tenant, 0, 1, 1).unwrap_err()
         });
-        drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 1, 1));
+        drop(POOL.take_or_enqueue(Tenant::named("disconnected"), 0, 1, 1));
         let mut order = Vec::new();
         for _ in logins {
             drop(held);

@@ -62,9 +62,9 @@ pub fn check_count(records: usize) -> Result<(), Response> {
 }
 
 /// A body as JSON, and the charge for that.
-pub fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
-    let bytes = Some(limits::parsed_bytes(body)).filter(|bytes| *bytes > account::FREE_BYTES);
-    let memory = bytes.map(|bytes| account::check_fits(bytes).and_then(account::take)).transpose()?;
+pub async fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
+    let bytes = limits::parsed_bytes(body);
+    let memory = if bytes > account::FREE_BYTES { Some(account::wait_for(bytes).await?) } else { None };
     Ok((Json::parse(body).map_err(|error| Response::error(400, error.to_string()))?, memory))
 }
 

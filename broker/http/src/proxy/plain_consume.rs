@@ -114,7 +114,7 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
 /// `POST /v1/groups/GROUP/offsets`: `{"topic": …, "cursor": …}`
 pub async fn commit(context: &Context, request: &mut Request, group: &str) -> Result<Response, Response> {
     kafka::require(&context.caller, Operation::Read, ResourceType::Group, group)?;
-    let (body, _memory) = parse_json(&request.body.read_all().await?)?;
+    let (body, _memory) = parse_json(&request.body.read_all().await?).await?;
     let text = |key: &str| {
         body.get(key)
             .and_then(Json::as_str)

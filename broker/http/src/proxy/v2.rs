@@ -39,11 +39,13 @@ pub async fn produce(
     let topic = context.writable_topic(name).await?;
     super::producer::check_partition(&topic, partition.unwrap_or(0))?;
     let text = request.body.read_all().await?;
-    let (others, records) = v2_body::split(&text);
-    let body = schema_fields(&others, records.len())?;
-    NewRecord::reserve(records.len(), NewRecord::OVERHEAD_BYTES).await?;
-    let records = records.into_iter().map(|record| parse_record(record, is_binary, partition));
-    let mut records = records.collect::<Result<Vec<_>, _>>()?;
+    let (others, texts) = v2_body::split(&text);
+    let body = schema_fields(&others, texts.len()).await?;
+    NewRecord::reserve(texts.len(), NewRecord::OVERHEAD_BYTES).await?;
+    let mut records = Vec::with_capacity(texts.len());
+    for text in texts {
+        records.push(parse_record(text, is_binary, partition).await?);
+    }
     let mut response = json!({ "key_schema_id": null, "value_schema_id": null });
     for (part, schema_type) in Part::BOTH.into_iter().filter_map(|part| Some((part, schema_type?))) {
         let (text_key, id_key) = (format!("{}_schema", part.name()), format!("{}_schema_id", part.name()));
@@ -85,8 +87,8 @@ pub async fn produce(
 }
 
 /// Checks the rest of a body that has `records` records, and returns only what names the schemas.
-fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
-    let (body, _memory) = parse_json(text)?;
+async fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
+    let (body, _memory) = parse_json(text).await?;
     check_count(body.get("records").and_then(Json::as_array).map_or(0, |_| records))?;
     let is_kept = |(key, value): &&(String, Json)| {
         SCHEMA_FIELDS.contains(&&**key) && !matches!(value, Json::Array(_) | Json::Object(_))
@@ -94,8 +96,8 @@ fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
     Ok(Json::Object(body.members().iter().filter(is_kept).cloned().collect()))
 }
 
-fn parse_record(text: &[u8], is_binary: bool, partition: Option<i32>) -> Result<NewRecord, Response> {
-    let (json, _memory) = parse_json(text)?;
+async fn parse_record(text: &[u8], is_binary: bool, partition: Option<i32>) -> Result<NewRecord, Response> {
+    let (json, _memory) = parse_json(text).await?;
     // Without this check, a misplaced value would become a tombstone.
     let is_known = |(key, _): &(String, Json)| ["key", "value", "partition"].contains(&&**key);
     if !matches!(&json, Json::Object(members) if members.iter().all(is_known)) {

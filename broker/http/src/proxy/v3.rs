@@ -1,5 +1,6 @@
 //! Produce in version 3 of Confluent's REST Proxy API: a stream of objects, each with its own response.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use broker_runtime::clock::wall_clock_ms;
@@ -16,9 +17,9 @@ use tokio::time::Instant;
 
 use super::context::{Context, SchemaChoice, base64, integer, parse_json};
 use super::producer::NewRecord;
-use crate::body;
+use crate::body::{self, Received};
 use crate::http::{Reply, Request, Response};
-use crate::limits::{Share, account};
+use crate::limits::account;
 use crate::schema_store::Operation;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -30,33 +31,30 @@ const OBJECTS_MAX: usize = 1000;
 /// Finds the ends of the objects in a growing buffer.
 #[derive(Default)]
 struct Splitter {
-    buffer: Vec<u8>,
     scanned: usize,
     scanner: Scanner,
     depth: usize,
 }
 
 impl Splitter {
-    fn take_complete(&mut self) -> Vec<Vec<u8>> {
+    /// The complete objects at the start of `buffer`, which the caller must remove before the next call.
+    fn split(&mut self, buffer: &[u8]) -> Vec<Range<usize>> {
         let (mut objects, mut start) = (Vec::new(), 0);
         while objects.len() < OBJECTS_MAX
-            && let Some(byte) = self.buffer.get(self.scanned)
+            && let Some(byte) = buffer.get(self.scanned)
         {
             self.scanned += 1;
             match (self.scanner.is_structural(*byte), byte) {
                 (true, b'{' | b'[') => self.depth += 1,
                 (true, b'}' | b']') if self.depth > 1 => self.depth -= 1,
                 (true, b'}' | b']') => {
-                    objects.push(self.buffer[start..self.scanned].to_vec());
+                    objects.push(start..self.scanned);
                     (start, self.depth) = (self.scanned, 0);
                 }
                 _ => {}
             }
         }
-        if start > 0 {
-            self.buffer = self.buffer[start..].to_vec();
-            self.scanned -= start;
-        }
+        self.scanned -= start;
         objects
     }
 }
@@ -67,8 +65,7 @@ struct Upload {
     cluster_id: String,
     topic: String,
     splitter: Splitter,
-    /// The charge for the splitter's buffer.
-    buffered: Share,
+    received: Received,
 }
 
 /// `POST /v3/clusters/CLUSTER/topics/TOPIC/records`
@@ -80,18 +77,12 @@ pub async fn produce(
 ) -> Result<Reply, Response> {
     context.writable_topic(topic).await?;
     let (context, cluster_id, topic) = (context.clone(), cluster_id.to_owned(), topic.to_owned());
-    let mut upload = Upload {
-        context,
-        request,
-        cluster_id,
-        topic,
-        splitter: Splitter::default(),
-        buffered: account::take(0)?,
-    };
-    // An ordinary request waits for its memory as on other routes. A stream takes it as its objects arrive.
+    let (splitter, received) = (Splitter::default(), Received::new(&request.body));
+    let mut upload = Upload { context, request, cluster_id, topic, splitter, received };
+    // The client of an ordinary request may read no response until it has sent all of it.
     if (account::FREE_BYTES..=body::BYTES_MAX).contains(&upload.request.body.known_length()) {
-        upload.splitter.buffer = upload.request.body.read_all().await?;
-        upload.buffered = account::transfer(body::COPIES * upload.splitter.buffer.len())?;
+        let deadline = Instant::now() + body::TIMEOUT;
+        while upload.received.read_chunk(&mut upload.request.body, deadline).await? {}
     }
     // Reading before the response begins lets a client that waits for "100 Continue" go on.
     let first = upload.next().await?.ok_or_else(|| Response::error(422, "the request has no records"))?;
@@ -128,16 +119,20 @@ fn check_fields(json: &Json, known: &[&str]) -> Result<(), Response> {
 impl Upload {
     /// Produces the objects that have arrived, and returns their responses.
     async fn next(&mut self) -> Result<Option<String>, Response> {
-        let Some(objects) = self.read().await? else { return Ok(None) };
+        let objects = self.read().await?;
+        let Some(last) = objects.last() else { return Ok(None) };
+        let text = self.received.take(last.end).await?;
+        account::reserve(OBJECT_BYTES * objects.len()).await?;
         self.context.readmit(&self.request).await?;
         let (topic, mut records, mut outcomes) =
             (self.context.writable_topic(&self.topic).await?, Vec::new(), Vec::new());
         for object in objects {
-            outcomes.push(self.prepare(&object).await.map(|(record, response)| {
+            outcomes.push(self.prepare(&text[object]).await.map(|(record, response)| {
                 records.push(record);
                 response
             }));
         }
+        drop(text);
         let mut deliveries = self.context.send(&topic, records).await.map(Vec::into_iter);
         let complete = |outcome: Result<Value, Response>| {
             let mut response = outcome?;
@@ -152,39 +147,32 @@ impl Upload {
         Ok(Some(outcomes.into_iter().map(complete).map(line).collect()))
     }
 
-    async fn read(&mut self) -> Result<Option<Vec<Vec<u8>>>, Response> {
+    /// Waits for complete objects. Returns none at the end of the body.
+    async fn read(&mut self) -> Result<Vec<Range<usize>>, Response> {
         let mut deadline = Instant::now() + IDLE_TIMEOUT;
         loop {
-            let objects = self.splitter.take_complete();
+            let objects = self.splitter.split(self.received.bytes());
             if !objects.is_empty() {
-                let bytes: usize = objects.iter().map(Vec::len).sum();
-                let held = self.buffered.amount() - self.splitter.buffer.len();
-                account::adopt(self.buffered.split(held));
-                account::reserve((body::COPIES * bytes + OBJECT_BYTES * objects.len()).saturating_sub(held))
-                    .await?;
-                return Ok(Some(objects));
+                return Ok(objects);
             }
             if self.splitter.depth > 0 {
                 deadline = deadline.min(Instant::now() + body::TIMEOUT);
             }
-            if self.splitter.buffer.len() > body::BYTES_MAX {
+            if self.received.bytes().len() > body::BYTES_MAX {
                 return Err(body::too_large().into());
             }
-            let read = tokio::time::timeout_at(deadline, self.request.body.next());
-            let Some(chunk) = read.await.map_err(|_| body::timed_out())?? else {
-                return if self.splitter.buffer.trim_ascii().is_empty() {
-                    Ok(None)
+            if !self.received.read_chunk(&mut self.request.body, deadline).await? {
+                return if self.received.bytes().trim_ascii().is_empty() {
+                    Ok(Vec::new())
                 } else {
                     Err(invalid("the body does not end with a complete JSON object"))
                 };
-            };
-            self.buffered.grow(chunk.len())?;
-            self.splitter.buffer.extend_from_slice(&chunk);
+            }
         }
     }
 
     async fn prepare(&self, object: &[u8]) -> Result<(NewRecord, Value), Response> {
-        let (json, _memory) = parse_json(object)?;
+        let (json, _memory) = parse_json(object).await?;
         check_fields(&json, &["partition_id", "headers", "key", "value", "timestamp"])?;
         let (timestamp, time) = timestamp(json.given("timestamp"))
             .ok_or_else(|| invalid("timestamp must be an RFC 3339 time from 1970 on"))?;

@@ -423,6 +423,26 @@ fn concurrent_v3_requests_wait_for_memory() {
 }
 
 #[test]
+fn slow_uploads_that_finish_together_leave_memory_for_parsing() {
+    const UPLOADS: usize = 25;
+    let (broker, [registry, proxy, _]) = start();
+    let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
+    let path = format!("/v3/clusters/{}/topics/secret/records", cluster.as_str().unwrap());
+    let record = json!({ "value": { "type": "STRING", "data": "x".repeat(900_000) } }).to_string();
+    let (most, last) = record.split_at(record.len() - 1);
+    let start = head("POST", &path, record.len()).replace("HTTP/1.1", "HTTP/1.0") + most;
+    let mut uploads = [(); UPLOADS].map(|()| stalled(1, proxy.address, &start));
+    // Each has given up its reservation, and holds only what it has received.
+    let received = (UPLOADS * most.len()) as f64 / f64::from(96 << 20);
+    wait_until(|| (pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") - received).abs() < 0.001);
+    uploads.iter_mut().for_each(|upload| upload.write_all(last.as_bytes()).unwrap());
+    for upload in uploads {
+        let response = std::io::read_to_string(upload).unwrap();
+        assert!(response.contains(r#""error_code":200"#), "{response}");
+    }
+}
+
+#[test]
 fn idle_connections_give_way_to_new_ones() {
     let (broker, [registry, proxy, console]) = start();
     for (service, pool, path, count) in [
