@@ -65,6 +65,7 @@ impl Reply {
         let mut body = Vec::new();
         while let Some(chunk) = stream.next().await {
             limits::check_item(body.len() + chunk.len())?;
+            account::charge(chunk.len())?;
             body.extend_from_slice(&chunk);
         }
         Ok(Response { body: body.into(), ..response })
@@ -370,6 +371,14 @@ mod tests {
         let mut chunks = Reply::streamed("text/plain", pieces).stream.unwrap();
         let is_ready = [(); 4].map(|()| chunks.next().now_or_never().is_some());
         assert_eq!(is_ready, [false, true, false, true]);
+    }
+
+    #[test]
+    fn a_stream_is_charged_while_it_is_collected() {
+        let reply = Reply::streamed("text/plain", std::iter::repeat_n("x".repeat(1 << 20), 3));
+        let mut collecting = account::Account::new(Default::default()).run(reply.collect()).boxed_local();
+        assert!((0..3).all(|_| (&mut collecting).now_or_never().is_none()));
+        assert!(limits::MEMORY.usage().used >= 2 << 20);
     }
 
     #[test]

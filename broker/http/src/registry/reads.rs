@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::call::{Call, Outcome};
 use super::strict_clients;
 use crate::http::{Reply, Response};
+use crate::limits::account;
 use crate::schema_store::{Freshness, Operation};
 
 /// As in Confluent's registry.
@@ -23,7 +24,7 @@ const PIECE_BYTES: usize = 1 << 10;
 fn pieces(version: Arc<Version>, is_strict: bool) -> impl Iterator<Item = String> {
     let mut json = version.to_json();
     json.as_object_mut().and_then(|members| members.remove("schema"));
-    let (mut others, mut start) = (json.to_string(), 0);
+    let mut others = json.to_string();
     if is_strict {
         others = String::from_utf8_lossy(&strict_clients::with_only(
             others.as_bytes(),
@@ -31,15 +32,23 @@ fn pieces(version: Arc<Version>, is_strict: bool) -> impl Iterator<Item = String
         ))
         .into();
     }
-    let text = std::iter::from_fn(move || {
-        let rest = Some(&version.schema.text[start..]).filter(|rest| !rest.is_empty())?;
+    let head = split(format!(r#"{},"schema":""#, &others[..others.len() - 1]), String::as_str);
+    let text = split(version, |version| &version.schema.text).map(|piece| {
+        let quoted = schemas::json::quoted(&piece);
+        quoted[1..quoted.len() - 1].to_owned()
+    });
+    head.chain(text).chain([r#""}"#.to_owned()])
+}
+
+/// The text of `owner` in pieces of [`PIECE_BYTES`].
+fn split<T>(owner: T, text: fn(&T) -> &str) -> impl Iterator<Item = String> {
+    let mut start = 0;
+    std::iter::from_fn(move || {
+        let rest = Some(&text(&owner)[start..]).filter(|rest| !rest.is_empty())?;
         let piece = &rest[..rest.floor_char_boundary(PIECE_BYTES)];
         start += piece.len();
-        let quoted = schemas::json::quoted(piece);
-        Some(quoted[1..quoted.len() - 1].to_owned())
-    });
-    let head = format!(r#"{},"schema":""#, &others[..others.len() - 1]);
-    [head].into_iter().chain(text).chain([r#""}"#.to_owned()])
+        Some(piece.to_owned())
+    })
 }
 
 impl Call<'_> {
@@ -138,7 +147,11 @@ impl Call<'_> {
                 Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
             );
         }
+        // A reader holds a copy of one version's other fields. Once the status is sent, a charge must not fail.
+        let largest = shown.iter().map(|version| version.memory_bytes() - version.schema.text.len()).max();
+        let memory = account::take(largest.filter(|bytes| *bytes > account::FREE_BYTES).unwrap_or(0))?;
         let element = move |(index, version)| {
+            let _kept = &memory;
             [if index == 0 { "[" } else { "," }.to_owned()].into_iter().chain(pieces(version, is_strict))
         };
         let text = shown.into_iter().enumerate().flat_map(element).chain(["]\n".to_owned()]);
