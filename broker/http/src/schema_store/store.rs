@@ -262,6 +262,10 @@ impl SchemaStore {
             "the schema registry has no memory for a change"
         );
         let cause = match overflow {
+            Overflow::Contexts => {
+                let message = "The registry has had too many contexts. Use an existing one, or raise the setting memory";
+                return Err(Code::TooLarge.because(message));
+            }
             Overflow::Registry => "The registry is full".to_owned(),
             Overflow::Topic(topic) => {
                 format!("The subjects of topic '{topic}' have used their share of the registry")

@@ -9,6 +9,8 @@ use super::subject::topic_of;
 
 /// A topic may hold this many times what remains free, so at most three quarters of what the others leave.
 const HELD_PER_FREE: usize = 3;
+/// Contexts keep their highest id forever, so their names may take only this fraction of the capacity.
+const CONTEXTS_FRACTION: usize = 8;
 
 /// Why a change does not fit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub enum Overflow {
     Registry,
     /// It exceeds the share of this topic's subjects, in all contexts.
     Topic(String),
+    /// It adds a context, and there have been too many.
+    Contexts,
 }
 
 impl State {
@@ -27,6 +31,15 @@ impl State {
         else {
             return Ok(());
         };
+        let adds_context = |record: &Record| match record {
+            Record::Schema(version) => {
+                !version.context().is_empty() && !self.max_ids.contains_key(version.context())
+            }
+            _ => false,
+        };
+        if self.context_bytes > capacity / CONTEXTS_FRACTION && records.iter().any(adds_context) {
+            return Err(Overflow::Contexts);
+        }
         let total = self.memory_bytes() + growth;
         let share = HELD_PER_FREE * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
         // No topic holds more than all of them, so only a registry that is nearly full is scanned.

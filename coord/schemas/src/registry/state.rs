@@ -28,6 +28,8 @@ pub struct State {
     pub(super) configs: BTreeMap<String, Config>,
     pub(super) modes: BTreeMap<String, Mode>,
     pub(super) contexts: BTreeSet<String>,
+    /// The memory of all contexts that have ever existed.
+    pub(super) context_bytes: usize,
     /// By context. It outlives the context.
     pub(super) max_ids: BTreeMap<String, i32>,
     pub(super) is_imported: bool,
@@ -103,7 +105,9 @@ impl State {
 
     fn raise_max_id(&mut self, context: &str, id: i32) {
         if self.max_ids.insert(context.to_owned(), id.max(self.max_id(context))).is_none() {
-            self.memory_bytes += SCOPE_BYTES + 2 * context.len();
+            let bytes = SCOPE_BYTES + 2 * context.len();
+            self.memory_bytes += bytes;
+            self.context_bytes += bytes;
         }
     }
 

@@ -137,3 +137,20 @@ fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
     assert_eq!(state.check_capacity(&records, CAPACITY / 2), Err(Overflow::Registry));
     assert_eq!(state.check_capacity(&[Record::Remove("a-value".to_owned(), 1)], 0), Ok(()));
 }
+
+#[test]
+fn deleted_contexts_cannot_fill_the_registry() {
+    const CAPACITY: usize = 1 << 20;
+    let mut state = State::default();
+    let mut register_and_delete = |subject: String| {
+        let (version, mut records) = state.register(&subject, &schema(0), Placement::default()).unwrap();
+        state.check_capacity(&records, CAPACITY)?;
+        records.push(Record::Remove(subject, version.number));
+        records.into_iter().for_each(|record| state.replay(record));
+        Ok(())
+    };
+    let subject = |context: i32| format!(":.{context:0>500}:a-value");
+    assert_eq!((0..1000).map(subject).try_for_each(&mut register_and_delete), Err(Overflow::Contexts));
+    assert_eq!([subject(0), "b-value".to_owned()].map(register_and_delete), [Ok(()), Ok(())]);
+    assert!(state.memory_bytes() < CAPACITY / 7);
+}
