@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use protocol::redact;
 
 use crate::settings::secrets::shown_if_unknown;
@@ -83,7 +83,11 @@ impl Flags {
     pub fn of_process() -> Flags {
         Flags::try_parse().unwrap_or_else(|error| {
             let mut text = error.to_string();
-            if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) {
+            let quoted = match error.kind() {
+                ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+                _ => ContextKind::InvalidValue,
+            };
+            if let Some(ContextValue::String(value)) = error.get(quoted) {
                 text = text.replace(&format!("'{value}'"), &format!("'{}'", shown_if_unknown(value)));
             }
             let message = redact::usage_error(&text, &mut std::env::args_os()).unwrap_or(text);

@@ -76,6 +76,7 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
         ("--set", "listener.name.plaintext.ssl.key.password:hunter2==".to_owned(), "password[hidden]"),
         ("server.properties", "ssl.keystore.passwordhunter2".to_owned(), "ssl.keystore.password[hidden]"),
         ("--set", "ann:hunter2-password1@host".to_owned(), "'[hidden]@host'"),
+        ("--ssl-key-password:hunter2", String::new(), "'--ssl-key-password[hidden]'"),
         ("--set", PEM.to_owned(), "[hidden]"),
         ("--set", key.trim_end_matches('=').to_owned(), "expected NAME=VALUE"),
     ] {
@@ -85,7 +86,7 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
             command.arg(flag).current_dir(dir.path()).stdout(std::process::Stdio::piped());
             if source.starts_with("BROKER_") {
                 command.env(source, &text);
-            } else if source == "--set" {
+            } else if source.starts_with("--") {
                 command.args([source, &text]);
             } else {
                 fs::write(dir.path().join(source), &text).expect("written");
