@@ -27,7 +27,7 @@ use protocol::escape::EscapingWriter;
 /// Reads the files directly, whether the broker is stopped or running. Exits with code 1 if a file is corrupt.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LogDumpArgs {
-    /// Files (.log, .index, .timeindex, .txnindex), partition directories or data directories
+    /// Files (.log, .index, .timeindex, .txnindex, and segments that were set aside), partition directories or data directories
     #[arg(required = true)]
     pub paths: Vec<PathBuf>,
     /// Print each record's offset, timestamp, key, value and headers
@@ -95,6 +95,7 @@ pub fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<(), LogDumpError
                 Some(Kind::Index) => index::dump_offsets(&file, &mut output)?,
                 Some(Kind::TimeIndex) => index::dump_times(&file, &mut output)?,
                 Some(Kind::AbortedIndex) => aborted::dump_aborted(&file, &mut output)?,
+                None if is_set_aside(&file) => segment::dump(&file, &mut output)?,
                 None => return Err(LogDumpError::NoFiles(file)),
             };
             damaged += usize::from(!sound);
@@ -142,6 +143,13 @@ fn kind_of(path: &Path) -> Option<Kind> {
         "txnindex" => Some(Kind::AbortedIndex),
         _ => None,
     }
+}
+
+/// Whether the broker has set a file of batches aside, as in `OFFSET.log.1.damaged` or `OFFSET.salvaged.lost`.
+/// Such files repeat the offsets of the log, so they are dumped only by name.
+fn is_set_aside(path: &Path) -> bool {
+    let suffix = path.file_name().and_then(|name| name.to_str()?.split('.').nth(1));
+    matches!(suffix, Some("log" | "salvaged"))
 }
 
 /// The offset in a segment file's name.

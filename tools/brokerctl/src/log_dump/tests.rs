@@ -57,6 +57,19 @@ fn dumped(args: &LogDumpArgs) -> (String, Result<(), LogDumpError>) {
 }
 
 #[test]
+fn files_that_were_set_aside_are_dumped_only_by_name() {
+    let data = tempfile::tempdir().unwrap();
+    partition(data.path());
+    for suffix in ["log.damaged", "log.1.damaged.lost", "salvaged", "salvaged.lost"] {
+        let path = data.path().join(format!("00000000000000000020.{suffix}"));
+        fs::write(&path, batch(20, Compression::None)).unwrap();
+        let (text, result) = dumped(&args(&path));
+        assert!(result.is_ok() && text.contains("baseOffset: 20 "), "{suffix}: {result:?} {text}");
+    }
+    assert!(!dumped(&args(data.path())).0.contains("baseOffset: 20 "));
+}
+
+#[test]
 fn a_data_directory_is_dumped_segment_by_segment_in_order() {
     let data = tempfile::tempdir().unwrap();
     partition(&data.path().join("topics/orders-0"));
