@@ -143,6 +143,32 @@ fn records_that_all_replicas_have_lost_are_given_up_only_on_request() {
 }
 
 #[test]
+fn segments_that_every_replica_has_set_aside_outlast_the_unclean_election() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    fill(cluster.node(1), "t", 3);
+    wait_until_intact(cluster.node(1));
+    let logs = [1, 2, 3].map(|id| cluster.data_dir(id).join("topics/t-0"));
+    let contents = |ending| {
+        let read = |path| fs::read(path).unwrap();
+        logs.each_ref().map(|log| files(log, ending).into_iter().map(read).collect::<Vec<_>>())
+    };
+    for id in 1..=3 {
+        assert_eq!(cluster.terminate(id), Some(0));
+        fs::remove_dir_all(cluster.data_dir(id).join("shards")).unwrap();
+    }
+    let segments = contents(".log");
+    (1..=3).for_each(|id| cluster.launch(id));
+    (1..=3).for_each(|id| cluster.wait_until_ready(id));
+    wait_until(|| {
+        for command in ["partition elect t --unclean", "log repair --execute"] {
+            drop(try_brokerctl(cluster.node(1), command, ""));
+        }
+        logs.iter().all(|log| files(log, ".damaged").is_empty())
+    });
+    assert!(segments[0].len() > 1 && contents(".log.damaged.lost") == segments);
+}
+
+#[test]
 fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
     let broker = RunningBroker::start(&[]);
     fill(&broker, "t", 1);

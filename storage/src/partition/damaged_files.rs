@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `<offset>.salvaged` | batches from the journal that the log could not take | when a start has replayed them |
 //! | `*.damaged` | a file as it was before a repair | when the replica is whole and in sync again |
-//! | `*.lost` | the same, after the loss of records was accepted; salvaged batches whose offsets were reused | by the operator |
+//! | `*.lost` | the same, after an accepted loss or an unclean election; salvaged batches whose offsets were reused | by the operator |
 
 use crate::{
     clock::WallClockMs,
@@ -147,6 +147,25 @@ impl<D: Disk> PartitionLog<D> {
         log.state.borrow_mut().damaged_files_changed(false);
         Ok(())
     }
+
+    /// Renames those files to `*.lost` instead, because they may have records that no log has.
+    ///
+    /// # Errors
+    /// The log is not available, or the disk fails.
+    pub async fn keep_damaged_files(&self) -> Result<(), ReadError> {
+        let (log, is_damaged) = (&self.inner, |name: &str| name.ends_with(DAMAGED_ENDING));
+        let _lock = log.shared.maintenance.lock().await;
+        log.state.borrow().check_available()?;
+        if !log.files_named(is_damaged).await?.is_empty() {
+            log.add_ending(is_damaged, LOST_ENDING).await?;
+            tracing::warn!(
+                path = %log.directory().display(),
+                "keeping damaged files as *.lost, because they may have records that no replica has; see docs/repair.md"
+            );
+        }
+        log.state.borrow_mut().damaged_files_changed(false);
+        Ok(())
+    }
 }
 
 impl<D: Disk> LogInner<D> {
@@ -175,8 +194,8 @@ impl<D: Disk> LogInner<D> {
         let paths = self.files_named(is_wanted).await?;
         for path in &paths {
             let mut target = with_ending(path, ending);
-            // Files of an earlier loss are the operator's to remove.
-            for number in (1..KEPT_VERSIONS_MAX).filter(|_| ending == LOST_ENDING) {
+            // A file that was set aside earlier may have other records.
+            for number in 1..KEPT_VERSIONS_MAX {
                 if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
                     break;
                 }

@@ -551,6 +551,24 @@ fn a_deleted_key_that_a_less_compacted_leader_brings_back_goes_with_its_tombston
 }
 
 #[test]
+fn a_log_that_starts_over_twice_keeps_the_segments_of_both_times() {
+    let (disk, _) = stopped();
+    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..wanted().remove(0) };
+    let first = segments(&disk).remove(0);
+    let versions = [98, 99].map(|value| {
+        let content = disk.content(&first);
+        remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
+        let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+        let log = run.log(&spec);
+        run.pool.run_until(run.store.resume_incomplete(&log)).unwrap();
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, NOW));
+        run.shutdown();
+        content
+    });
+    assert!(["log.damaged", "log.1.damaged"].map(|end| disk.content(&first.with_extension(end))) == versions);
+}
+
+#[test]
 fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
     let (disk, _) = stopped();
     let old = segments(&disk);

@@ -7,7 +7,7 @@ use broker_transport::cluster::Purpose;
 use coord::metadata::PartitionImage;
 use storage::data_dir::FormatVersion;
 use storage::store::CommitEvent;
-use storage::{PartitionLog, ReadError};
+use storage::{LeaderEpoch, PartitionLog, ReadError};
 
 use super::peers::Peers;
 use crate::controller::ControllerHost;
@@ -58,13 +58,17 @@ async fn restore<H: ControllerHost>(
 ) -> Result<(), ReadError> {
     let (store, me) = (shard.store(), shard.broker_id());
     if !log.is_damaged() {
-        let is_whole = |state: PartitionImage| {
+        let is_whole = |state: &PartitionImage| {
             state.in_sync_replicas.contains(&me) && !state.damaged_replicas.contains(&me)
         };
-        if shard.partition_state(&log.id()).is_some_and(is_whole) {
-            log.remove_damaged_files().await?;
-        }
-        return Ok(());
+        return match shard.partition_state(&log.id()).filter(is_whole) {
+            None => Ok(()),
+            Some(state) if state.last_unclean_epoch == LeaderEpoch::UNKNOWN => {
+                log.remove_damaged_files().await
+            }
+            // Being in sync with such a leader does not prove that the log has every committed record.
+            Some(_) => log.keep_damaged_files().await,
+        };
     }
     let before = log.damage();
     store.repair(log, &Peers::new(shard, links, log)).await?;
