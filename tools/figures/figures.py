@@ -18,6 +18,7 @@ from batches import batches
 from certificates import Certificates
 from comparison import kafka
 from console import console
+from creation import creation
 from curve import curve, write_svg
 from fallback import fallback
 from kafka import Kafka
@@ -329,7 +330,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, creation, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "throttled", "tiering", "zookeeper")]
 

@@ -11,7 +11,7 @@ pub(crate) struct DirtyLog {
     pub from_commit: u64,
     /// About when the oldest was made.
     pub since_ms: MonotonicMs,
-    /// It had no files when it was added.
+    /// It had no files when it was added, and the flusher has not created them.
     pub is_new: bool,
 }
 
@@ -40,6 +40,16 @@ impl DirtyLogs {
     /// The log with the oldest change.
     pub fn oldest(&self) -> Option<DirtyLog> {
         self.0.front().copied()
+    }
+
+    /// The logs that are [new](DirtyLog::is_new), oldest first.
+    pub fn new_logs(&self) -> Vec<LogIndex> {
+        self.0.iter().filter(|log| log.is_new).map(|log| log.index).collect()
+    }
+
+    pub fn files_created(&mut self, mut logs: Vec<LogIndex>) {
+        logs.sort_unstable();
+        self.0.iter_mut().for_each(|log| log.is_new &= logs.binary_search(&log.index).is_err());
     }
 
     /// The newest commit, `up_to` at most, that none of the logs needs.

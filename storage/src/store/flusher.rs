@@ -46,6 +46,10 @@ pub(crate) async fn run<D: Disk>(
             shared.saturation.borrow_mut().flusher_is_idle();
         }
         shared.flush_wanted.wait_until(|| shared.is_over() || shared.needs_flush()).await;
+        shared.create_new_logs().await?;
+        if !shared.is_over() && !shared.needs_flush() {
+            continue;
+        }
         // Shards take turns with many logs: a commit would otherwise wait behind the new inodes and the syncs of all of them.
         let has_many =
             shared.dirty.borrow().len() >= shared.config.sync_together_from && !shared.is_retaining();

@@ -10,6 +10,7 @@
 //! | `segment_files` | open segment files and loaded indexes |
 //! | `read_ahead` | what readers of cold data will want next |
 //! | `flusher`, `dirty`, `together` | rounds of flushing; which logs are next; many logs synced with the file system as a whole |
+//! | `new_logs` | creating the files of many logs gradually |
 //! | `saturation`, `retain` | whether the disk can write each byte twice; keeping journal files if it cannot |
 //! | `drain`, `retained_recovery` | copying retained files to segments: later, and at a start |
 //! | `large_batches` | batches that are written straight to segments |
@@ -48,6 +49,7 @@ pub(crate) mod layout;
 mod move_in;
 mod move_out;
 mod moved;
+mod new_logs;
 mod pacing;
 mod producers;
 pub(crate) mod read_ahead;

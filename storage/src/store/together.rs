@@ -17,7 +17,7 @@ use crate::{
         segment::SegmentMeta,
     },
     store::{
-        flusher::{MANY_LOGS_FROM, PARTITIONS_AT_ONCE, for_each},
+        flusher::{PARTITIONS_AT_ONCE, for_each},
         shared::{Shared, add},
     },
 };
@@ -58,11 +58,8 @@ pub(super) async fn flush<D: Disk>(
 
 /// How many of `logs` to flush next.
 fn logs_per_sync<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> usize {
-    let has_time = shared.room_used() < MANY_LOGS_FROM && !shared.is_over() && !shared.is_retaining();
     let mut new = (0..logs.len()).filter(|index| !logs[*index].state.borrow().has_directory);
-    new.nth(NEW_LOGS_BESIDE_COMMITS)
-        .filter(|_| has_time && shared.gates.expects_commit())
-        .unwrap_or(logs.len())
+    new.nth(NEW_LOGS_BESIDE_COMMITS).filter(|_| shared.creates_files_slowly()).unwrap_or(logs.len())
 }
 
 /// Whether so many logs are to be synced with the file system as a whole.

@@ -143,3 +143,59 @@ fn a_shard_does_not_wait_for_its_turn_when_it_needs_room_or_closes() {
     assert!(waiting.run.store.stats().flush_rounds > before);
     waiting.run.shutdown();
 }
+
+/// A round is due for 32 logs without files, and commits are frequent.
+fn with_new_logs() -> Store {
+    let mut config =
+        StoreConfig { cache_bytes: 256 << 20, sync_together_from: 32, ..small_store_config(0, 1) };
+    (config.journal.file_bytes, config.journal.max_files) = (4 << 20, 32);
+    config.journal.max_commit_bytes = 1 << 20;
+    let log_config = Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() });
+    let specs: Vec<_> = (0..32).map(|partition| spec(partition, &log_config)).collect();
+    let mut run = Run::open(&SimDisk::new(1), config, specs.clone()).unwrap();
+    for spec in &specs {
+        run.append_durably(&run.log(spec), &batch(BatchOptions::default(), 0, 1, 10, NOW));
+    }
+    let mut store = Store { run, specs, most_writing: Rc::default() };
+    assert_eq!((store.rounds_after_a_minute(), segments(store.run.store.disk())), (0, 1));
+    store
+}
+
+fn segments(disk: &SimDisk) -> usize {
+    disk.files().iter().filter(|path| path.extension() == Some("log".as_ref())).count()
+}
+
+#[test]
+fn new_logs_get_their_files_one_at_a_time_between_commits() {
+    let Store { mut run, specs, .. } = with_new_logs();
+    let mut counts = Vec::new();
+    while run.store.stats().flush_rounds == 0 {
+        counts.push(segments(run.store.disk()));
+        run.append_durably(&run.log(&specs[0]), &batch(BatchOptions::default(), 0, 1, 10, NOW));
+        run.settle();
+    }
+    let commits: Vec<_> = counts.chunk_by(|a, b| a == b).map(<[_]>::len).collect();
+    assert!(commits.len() == 32 && commits.iter().all(|commits| *commits > 1), "{commits:?}");
+}
+
+#[test]
+fn new_logs_are_created_at_once_when_commits_cease_or_the_store_closes() {
+    let mut idle = with_new_logs();
+    assert_eq!((idle.rounds_after_a_minute(), segments(idle.run.store.disk())), (1, 32));
+
+    let closing = with_new_logs().run;
+    let disk = closing.store.disk().clone();
+    closing.shutdown();
+    assert_eq!(segments(&disk), 32);
+}
+
+#[test]
+fn new_logs_are_created_before_the_journal_is_short_of_space() {
+    let mut store = with_new_logs();
+    // A little over a third of the journal.
+    (0..19).for_each(|_| store.commit());
+    store.run.settle();
+    let stats = store.run.store.stats();
+    assert_eq!((segments(store.run.store.disk()), stats.retained_files), (32, 0));
+    assert!(stats.flush_rounds > 0);
+}
