@@ -49,7 +49,7 @@ pub(crate) struct Retained<D: Disk> {
     unsynced: Cell<usize>,
     /// The open log of tombstones and its number of records. `None` before the first write, and after a failed one.
     log: Mutex<Option<([RecordLog<D>; 2], u64)>>,
-    /// Files whose spans are unknown. They count as unused, so they have to be [kept](Self::keep) before [`tidy`](Self::tidy).
+    /// Files whose spans are unknown. They count as unused, so the start has to [keep](Self::keep) them.
     damaged: RefCell<Vec<FileNumber>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
@@ -238,12 +238,12 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Removes damaged files, and what a crash has left of files that were being added or deleted. Names that were loaded are durable afterward.
+    /// Marks damaged files as lost, and removes what a crash has left of files that were being added or deleted.
+    /// Names that were loaded are durable afterward.
     pub async fn tidy(&self) -> Result<(), StorageError> {
         // Before there are new tombstones, and before a restored index could bring back spans that have ended since.
         for file in self.damaged_files() {
             self.mark_lost(file).await?;
-            self.delete(file, true).await?;
         }
         for kind in [FileKind::Data, FileKind::Index] {
             let (directory, names) = (kind.directory(&self.shard_dir), self.names(kind).await?);

@@ -9,7 +9,7 @@ use crate::{
     disk::{BLOCK, DELETED_ENDING, Disk, DiskFile, OpenMode},
     error::StorageError,
     journal::{CommitSeq, FILE_HEADER_BYTES, FILE_SUFFIX, Scan},
-    partition::directory::write_file,
+    partition::directory::{or_gone, write_file},
 };
 use std::{
     fs, io,
@@ -71,12 +71,12 @@ impl Layout {
         assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
         let (shards, previous) = (data_dir.join("shards"), self.generation - 1);
         let renamed = shards.join(format!("{previous}{DELETED_ENDING}"));
-        disk.rename(&shards.join(previous.to_string()), &renamed).await?;
+        or_gone(disk.rename(&shards.join(previous.to_string()), &renamed).await)?;
         disk.sync_dir(&shards).await?;
-        remove_tree(disk, &renamed).await
+        Self::finish_removal(disk, data_dir).await
     }
 
-    /// Finishes a [`remove_previous`](Self::remove_previous) that was interrupted.
+    /// Deletes the generations that [`remove_previous`](Self::remove_previous) has renamed.
     pub async fn finish_removal<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         let shards = data_dir.join("shards");
         for entry in disk.list(&shards).await? {

@@ -179,7 +179,7 @@ async fn recover_some<D: Disk>(
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let mut with_salvaged: Vec<_> =
         surveyed.iter().filter(|(_, found)| has_salvaged(found)).map(|(log, _)| log.clone()).collect();
-    let closure = if report.was_clean { Closure::Clean } else { Closure::Crash };
+    let closure = if checkpoints.is_clean { Closure::Clean } else { Closure::Crash };
     let mut opening = stream::iter(surveyed)
         .map(|(log, directory)| async move {
             let checkpoint = checkpoints.partitions.get(&log.id);

@@ -10,7 +10,7 @@ use crate::partition::directory::read_metadata;
 use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
 use crate::partition::segment::SegmentMeta;
-use crate::retained::{Place, Retained};
+use crate::retained::{FileNumber, Place, Retained};
 use crate::store::ShardStore;
 use crate::store::config::TopicStatus;
 use crate::store::drain::Target;
@@ -51,7 +51,7 @@ impl<D: Disk> Shared<D> {
                 targets.insert(log.id, log.directory());
             }
         }
-        self.keep_damaged_files(old).await?;
+        self.require_scrub_if_damaged(old).await?;
         self.copy_spans(old, &logs.iter().map(|log| log.id).collect::<Vec<_>>(), &targets).await
     }
 
@@ -67,9 +67,11 @@ impl<D: Disk> Shared<D> {
         })
     }
 
-    /// Marks the segments as corrupt that have holes where spans may be lost. The indexes of lost files are then
-    /// kept, because an operator may find the files again.
-    pub(super) async fn verify_suspects(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+    /// Marks the segments as corrupt that have holes where spans may be lost. Returns the lost files.
+    pub(super) async fn verify_suspects(
+        &self,
+        retained: &Retained<D>,
+    ) -> Result<Vec<FileNumber>, StorageError> {
         let mut is_damaged = false;
         for (id, start) in &retained.suspects().await? {
             let has_position = |segment: &SegmentMeta| {
@@ -82,32 +84,44 @@ impl<D: Disk> Shared<D> {
             }
             is_damaged |= log.is_damaged();
         }
-        if is_damaged {
-            for file in retained.orphaned_indexes().await? {
-                tracing::error!(
-                    directory = retained.name(),
-                    file,
-                    "a retained journal file is lost; see docs/retained-files.md"
-                );
-                self.keep_retained(retained, file).await?;
-                if !self.switches.migrating.get() {
-                    retained.mark_lost(file).await?;
-                }
+        let lost = if is_damaged { retained.orphaned_indexes().await? } else { Vec::new() };
+        for &file in &lost {
+            tracing::error!(
+                directory = retained.name(),
+                file,
+                "a retained journal file is lost; see docs/retained-files.md"
+            );
+            if !self.switches.migrating.get() {
+                retained.mark_lost(file).await?;
             }
+        }
+        Ok(lost)
+    }
+
+    /// Only a scrub finds the holes of files whose spans are unknown.
+    pub(super) async fn require_scrub_if_damaged(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+        if retained.is_unverified() || !retained.damaged_files().is_empty() {
+            self.retained.mark_unverified().await?;
         }
         Ok(())
     }
 
-    /// Links the files whose spans are unknown into `strays/`, and calls for a scrub to find their holes.
-    pub(super) async fn keep_damaged_files(&self, retained: &Retained<D>) -> Result<(), StorageError> {
-        let files = retained.damaged_files();
-        if retained.is_unverified() || !files.is_empty() {
-            self.retained.mark_unverified().await?;
+    /// Moves the files whose spans are unknown to `strays/`, and links the indexes of `lost` ones there, because an
+    /// operator may find the files again. On a full disk, this needs the space that trimming the segments frees.
+    pub(super) async fn keep_unusable_files(
+        &self,
+        retained: &Retained<D>,
+        lost: &[FileNumber],
+    ) -> Result<(), StorageError> {
+        let is_migrating = self.switches.migrating.get();
+        for &file in lost {
+            self.keep_retained(retained, file).await?;
         }
-        // All new shards see the files of an old one.
-        if !self.switches.migrating.get() || self.config.shard == 0 {
-            for file in files {
-                self.keep_retained(retained, file).await?;
+        // All new shards read the files of an old one.
+        for file in retained.damaged_files().into_iter().filter(|_| !is_migrating || self.config.shard == 0) {
+            self.keep_retained(retained, file).await?;
+            if !is_migrating {
+                retained.delete(file, true).await?;
             }
         }
         Ok(())

@@ -120,7 +120,7 @@ impl<D: Disk> ShardStore<D> {
         };
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
-        shared.keep_damaged_files(&shared.retained).await?;
+        shared.require_scrub_if_damaged(&shared.retained).await?;
         shared.retained.tidy().await?;
         shared.switches.migrating.set(is_migrating);
         shared.switches.can_sync_all.set(shared.disk.can_sync_all(&shared.topics_dir()).await?);
@@ -137,6 +137,7 @@ impl<D: Disk> ShardStore<D> {
                 retained_bytes += retained.table().live_bytes();
             }
             shared.check_space_to_take_over(retained_bytes).await?;
+            let mut clean_shards = 0;
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
@@ -157,8 +158,10 @@ impl<D: Disk> ShardStore<D> {
                 has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
                 checkpoints.were_found |= found.were_found;
                 checkpoints.partitions.extend(found.partitions);
+                clean_shards += u32::from(found.is_clean);
                 old_scans.push(old_scan);
             }
+            checkpoints.is_clean = clean_shards == old.shards;
         }
         if has_lost_checkpoints && format_version >= FormatVersion::V2 {
             checkpoints = Checkpoints { are_lost: true, ..Checkpoints::default() };
@@ -166,11 +169,11 @@ impl<D: Disk> ShardStore<D> {
         report.was_clean = checkpoints.is_clean && !is_migrating;
         let mut scans: Vec<_> = old_scans.iter_mut().chain([&mut scan]).collect();
         let with_salvaged = recover_logs(&shared, &checkpoints, &mut scans, &mut report).await?;
-        for retained in old_retained.iter().chain([&shared.retained]) {
-            shared.settle_unwanted_spans(retained).await?;
-            Box::pin(shared.verify_suspects(retained)).await?;
+        let mut verified = Vec::new();
+        for retained in old_retained.into_iter().chain([Rc::clone(&shared.retained)]) {
+            shared.settle_unwanted_spans(&retained).await?;
+            verified.push((Box::pin(shared.verify_suspects(&retained)).await?, retained));
         }
-        drop(old_retained);
         if has_lost_journal && shared.format_version.get() >= FormatVersion::V2 {
             recover_without_journal(&shared, &checkpoints).await?;
         }
@@ -181,6 +184,9 @@ impl<D: Disk> ShardStore<D> {
         replay.apply(&mut scan).await?;
         let flushed = replay.finish(last).await?.map_or(last, |flushed| flushed.max(scan.released()));
         shared.expire_producers();
+        for (lost, retained) in verified {
+            shared.keep_unusable_files(&retained, &lost).await?;
+        }
 
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;

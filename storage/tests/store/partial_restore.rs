@@ -96,6 +96,17 @@ fn the_only_replica_serves_the_records_after_a_gap() {
 }
 
 #[test]
+fn the_records_after_a_gap_are_served_with_another_number_of_shards() {
+    let (disk, batches) = restore_after_a_deletion(5, true);
+    let spec = spec(0, &Rc::new(small_log_config()));
+    let mut run = Run::open(&disk, small_store_config(0, 2), vec![spec.clone()]).unwrap();
+    run.pool.run_until(run.store.finish_migration()).unwrap();
+    let log = run.log(&spec);
+    run.pool.run_until(run.store.accept_incomplete(&log, WallClockMs(NOW))).unwrap();
+    assert!(run.read_all(&log, Offset(60), 4000) == batches.concat());
+}
+
+#[test]
 fn a_backup_of_a_running_broker_deletes_no_segment_that_its_journal_does_not_reach() {
     for early in [0, 5] {
         let (disk, _) = restore_after_a_deletion(early, false);
@@ -107,6 +118,6 @@ fn a_backup_of_a_running_broker_deletes_no_segment_that_its_journal_does_not_rea
         for (path, content) in &segments {
             assert!(kept.iter().any(|(_, kept)| kept == content), "{early} batches: {}", path.display());
         }
-        assert!(log.damage().is_incomplete || log.offsets().log_end_offset == Offset(100), "{early} batches");
+        assert_eq!((log.damage().is_incomplete, log.offsets().log_end_offset), (true, Offset(early as i64)));
     }
 }

@@ -343,6 +343,24 @@ fn a_file_without_its_index_is_kept_for_the_operator() {
 }
 
 #[test]
+fn a_start_that_fails_at_any_point_neither_deletes_nor_forgets_a_file_without_its_index() {
+    let Topic { disk: damaged, run, specs, .. } = Topic::new(config());
+    run.shutdown();
+    remove(&damaged, &index_of(&data_files(&damaged)[1]));
+    for operations in (0..).step_by(storage::sweep::stride()) {
+        let disk = damaged.crash(Survival::Everything, 1);
+        disk.fail_after(SimOp::Meta, operations);
+        let has_started = Run::open(&disk, config(), specs.clone()).is_ok();
+        let disk = disk.crash(Survival::Nothing, 1);
+        assert!(Run::open(&disk, config(), specs.clone()).unwrap().store.needs_scrub(), "{operations}");
+        assert_eq!(files(&disk, "/data/strays", "data").len(), 1, "{operations}");
+        if has_started {
+            break;
+        }
+    }
+}
+
+#[test]
 fn a_lost_index_calls_for_a_scrub_until_one_has_finished() {
     let topic = Topic::new(config()).restart(config(), |_| ());
     assert!(!topic.run.store.needs_scrub());

@@ -139,3 +139,14 @@ fn a_segment_that_was_never_checkpointed_survives_a_migration() {
     let log = run.log(&spec);
     assert!(!log.is_damaged() && run.read_all(&log, Offset(0), 3000) == content);
 }
+
+#[test]
+fn the_number_of_shards_changes_although_the_old_journals_are_lost() {
+    let (disk, specs) = (SimDisk::new(1), [spec(0, &Rc::new(small_log_config()))]);
+    let mut run = open_all(&disk, 1, &specs, true).remove(0);
+    run.append_durably(&run.log(&specs[0]), &batch(BatchOptions::default(), 0, 1, 300, NOW));
+    run.shutdown();
+    block_on(disk.rename("/data/shards".as_ref(), "/data/elsewhere".as_ref())).unwrap();
+    let log = open_all(&disk, 2, &specs, true)[0].log(&specs[0]);
+    assert_eq!((log.damage().is_incomplete, log.offsets().log_end_offset), (true, Offset(1)));
+}

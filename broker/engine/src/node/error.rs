@@ -96,6 +96,8 @@ impl Error {
         let reason = format!("{what}: {error}");
         if position > 0 && (error.is_disk_failure() || error.is_out_of_space()) {
             Error::DiskFailed { position, reason }
+        } else if error.is_out_of_space() {
+            Error::Unsuitable(reason + "; enlarge the disk, or free space outside the data directory")
         } else {
             Error::Unsuitable(reason)
         }
