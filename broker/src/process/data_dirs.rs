@@ -227,6 +227,7 @@ fn forget_registration(primary: &Path) -> io::Result<()> {
 
 /// Makes earlier backups of single directories recognizable. All shards have opened their logs and not appended yet, or have closed them.
 pub(super) fn raise_generations(dirs: &DataDirs) -> Result<(), Error> {
+    dirs.paths().for_each(super::sequence::advance);
     let primary = dirs.path(0);
     let Some(mut list) = read_list(primary)? else { return Ok(()) };
     let (node, mut markers) = (list.node, Vec::new());

@@ -6,7 +6,7 @@
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`, `volume`: what the kernel and the file system allow;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
-//! - `disk_watch`: detects a disk that fails or hangs;
+//! - `disk_watch`: detects a disk that fails or hangs; `sequence`: detects a restore of `shards/` alone;
 //! - `neighbours`: brokers on one machine that form a cluster automatically;
 //! - `ports`: the table of open ports and their security;
 //! - `signals`, `systemd`, `ready_file`: communication with the service manager.
@@ -23,6 +23,7 @@ pub(crate) mod plan;
 pub mod ports;
 pub mod preflight;
 mod ready_file;
+mod sequence;
 pub mod server;
 pub mod signals;
 mod summary;

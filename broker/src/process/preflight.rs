@@ -65,6 +65,7 @@ impl Prepared {
         problems.note(TopicDefaults::from_properties(&config.topic_defaults));
         problems.note(super::data_dirs::check(config));
         problems.note(storage::data_dir::check(&config.data_dir));
+        problems.note(super::sequence::check(&config.data_dir));
         warnings.extend(cluster_id_warning(config));
         if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
             let directory = Path::new(".").join(file.parent().unwrap_or(file));
@@ -140,6 +141,7 @@ impl Prepared {
                 "the data directory {path} belongs to node {stored}, but node_id is {configured}"
             ));
         }
+        problems.note(config.extra_data_dirs.0.iter().try_for_each(|path| super::sequence::check(path)));
         // A node that has started before leaves a failed directory offline.
         let mut offline: Vec<_> = config
             .extra_data_dirs

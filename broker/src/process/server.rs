@@ -41,7 +41,8 @@ use crate::process::preflight::Prepared;
 use crate::process::summary::summary;
 use crate::process::systemd::Notifier;
 use crate::process::{
-    bootstrap_servers, data_dirs, disk_watch, initial_topics, pending_users, ready_file, signals, volume,
+    bootstrap_servers, data_dirs, disk_watch, initial_topics, pending_users, ready_file, sequence, signals,
+    volume,
 };
 
 const LOGGER: &str = "broker::process::server";
@@ -67,6 +68,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     memory::keep_within(shard_memory_bytes * count as u64)
         .map_err(|error| Error::system("cannot start threads", error))?;
     let (locks, data_dirs) = data_dirs::open(&settings.config)?;
+    data_dirs.paths().try_for_each(sequence::check)?;
     io.probe(&settings.config, data_dirs.paths())?;
     io.log();
     let unscaled_journal_file_bytes = settings.config.journal_file_bytes.0;
@@ -159,6 +161,8 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::Settling)?;
     data_dirs::raise_generations(&broker.info.data_dirs)?;
+    sequence::keep_advancing(broker.info.data_dirs.paths().map(Into::into).collect())
+        .map_err(|error| Error::system("cannot start threads", error))?;
     broker.enter(Phase::Serving)?;
     broker.admin.set_ready(true);
     broker.announce()?;

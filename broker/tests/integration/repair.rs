@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
-use crate::harness::{RunningBroker, wait_until};
+use crate::harness::{RunningBroker, broker_command, wait_until};
 
 const SETTINGS: [&str; 5] = [
     "controller_quorum_election_timeout_ms=1000",
@@ -203,6 +203,31 @@ fn a_single_broker_with_corrupt_checkpoints_reports_errors_instead_of_an_empty_l
     let (_, error) = try_brokerctl(&broker, "--timeout 2 consume t", "").unwrap_err();
     assert!(error.contains("KAFKA_STORAGE_ERROR"), "{error}");
     assert!(try_brokerctl(&broker, "cluster --check", "").unwrap_err().1.contains("log repair"));
+}
+
+#[test]
+fn a_broker_does_not_start_with_an_older_shards_directory_and_its_advice_keeps_the_records() {
+    let broker = RunningBroker::start(&["--set", "journal_file_bytes=4MiB"]);
+    let [shards, snapshot] = ["data/shards", "snapshot"].map(|name| broker.ready_file.with_file_name(name));
+    broker.suspend();
+    assert!(
+        std::process::Command::new("cp").arg("-a").args([&shards, &snapshot]).status().unwrap().success()
+    );
+    broker.resume();
+    fill(&broker, "t", 1);
+    let (_, dir) = broker.terminate_keeping_data();
+    fs::remove_dir_all(&shards).unwrap();
+    fs::rename(&snapshot, &shards).unwrap();
+    for flags in [&["--check"][..], &[]] {
+        let output = broker_command(dir.path()).args(flags).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && error.contains("move shards/ out"), "{error}");
+    }
+    fs::rename(&shards, &snapshot).unwrap();
+    let broker = RunningBroker::start_in(dir, &[]);
+    wait_until(|| try_brokerctl(&broker, "log repair --execute", "").is_ok_and(|it| it.contains("given up")));
+    wait_until_intact(&broker);
+    assert!(brokerctl(&broker, "consume t", "") == records());
 }
 
 #[test]

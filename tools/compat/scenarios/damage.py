@@ -21,7 +21,7 @@ from restarts import TOPIC, Clients, a_cluster, brokerctl, wait_until
 ARCHIVE = "archive"
 SEGMENT_BYTES = 1 << 20
 FILES = [
-    ".lock", "disk-check", "format", "layout", "meta.properties", "metadata.log", "shards/*/*/checkpoints", "shards/*/*/journal/*.journal",
+    ".lock", "disk-check", "format", "layout", "meta.properties", "metadata.log", "**/sequence", "shards/*/*/checkpoints", "shards/*/*/journal/*.journal",
     *(f"topics/{ARCHIVE}-0/{name}" for name in ("partition.metadata", "*.log", "*.index", "*.timeindex", "*.txnindex")),
     f"topics/{TOPIC}-0/*.log", "topics/__consumer_offsets-*/*.log",
 ]
