@@ -433,14 +433,18 @@ impl<D: Disk> LogInner<D> {
     /// Writes the active segment's index and trims its file, so that the next start finds all as after a roll. At clean shutdown.
     pub(crate) async fn settle(&self) -> Result<(), StorageError> {
         let _writing = self.writing().await;
-        let (active, index, is_trimmed) = {
+        let (active, index, surplus_bytes) = {
             let mut state = self.state.borrow_mut();
             let Some(active) = state.segments.last().copied() else { return Ok(()) };
-            (active, state.active_index_dropped(), state.preallocated <= active.size)
+            (active, state.active_index_dropped(), state.preallocated.saturating_sub(active.size))
         };
-        if !is_trimmed {
+        if surplus_bytes > 0 {
             let file = self.segment_for_writing(active.base_offset).await?;
             self.trim(&file, &active).await?;
+            // After a clean shutdown, more than padding would show that the checkpoint is stale.
+            if surplus_bytes >= BLOCK as u64 {
+                file.sync_data().await?;
+            }
         }
         if index.indexed_from() == 0 && !index.is_empty() {
             self.write_index_files(active.base_offset, &index).await?;
