@@ -3,7 +3,11 @@
 use crate::{
     disk::{BLOCK, Disk},
     error::StorageError,
-    partition::{log::LogInner, scan::batch_size_at, segment::SegmentMeta},
+    partition::{
+        log::LogInner,
+        scan::{batch_size_at, may_allocate},
+        segment::SegmentMeta,
+    },
     retained::SegmentReader,
     types::Offset,
 };
@@ -136,14 +140,20 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(bytes.into())
     }
 
+    /// The size of the batch at `position` that begins with `header`, if it is plausible.
+    async fn batch_size(&self, position: u64, header: &[u8]) -> Result<Option<usize>, StorageError> {
+        let size = batch_size_at(header).filter(|size| position + *size as u64 <= self.size);
+        let Some((size, file)) = size.zip(self.file.as_ref()) else { return Ok(None) };
+        Ok(may_allocate(file, position, size).await?.then_some(size))
+    }
+
     /// Bytes from `position` on that hold the whole batch there, if there is one, and the next header.
     async fn read_batches(&self, position: u64, pace: &impl AsyncFn(usize)) -> Result<Bytes, StorageError> {
         let step =
             if self.log.shared.gates.expects_commit() { READ_BYTES_BESIDE_COMMITS } else { READ_BYTES };
         let mut part = self.read(position, step).await?;
         pace(part.len()).await;
-        let size =
-            batch_size_at(&part).filter(|size| *size > part.len() && position + *size as u64 <= self.size);
+        let size = self.batch_size(position, &part).await?.filter(|size| *size > part.len());
         let Some(wanted) = size.map(|size| size + BATCH_HEADER_BYTES) else { return Ok(part) };
         let mut bytes = Vec::with_capacity(wanted);
         bytes.extend_from_slice(&part);
@@ -197,8 +207,10 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
 
     async fn is_batch_at(&self, position: u64) -> Result<bool, StorageError> {
         let header = self.read(position, BATCH_HEADER_BYTES).await?;
-        let size = batch_size_at(&header).filter(|size| position + *size as u64 <= self.size);
-        let Some(size) = size.filter(|_| self.may_begin_batch(&header)) else { return Ok(false) };
+        if header.len() < BATCH_HEADER_BYTES || !self.may_begin_batch(&header) {
+            return Ok(false);
+        }
+        let Some(size) = self.batch_size(position, &header).await? else { return Ok(false) };
         let bytes = self.read(position, size + BATCH_HEADER_BYTES).await?;
         let Ok(batch) = BatchView::parse(&bytes) else { return Ok(false) };
         let (state, following) = (self.log.state.borrow(), &bytes[size..]);

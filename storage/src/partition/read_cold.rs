@@ -24,7 +24,7 @@ use crate::partition::error::ReadError;
 use crate::partition::index::holds_offset;
 use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::read::Wanted;
-use crate::partition::scan::batch_size_at;
+use crate::partition::scan::{batch_size_at, may_allocate};
 use crate::partition::segment::SegmentMeta;
 use crate::retained::SegmentReader;
 use crate::store::read_ahead::{
@@ -414,7 +414,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         let rest = usize::try_from(self.segment.size - position).unwrap_or(usize::MAX);
         let needed = batch_size_at(have).unwrap_or(0);
         let len = self.read_bytes.max(needed).min(rest);
-        if have.len() >= len || needed > rest {
+        if have.len() >= len || needed > rest || !may_allocate(&self.file, position, needed).await? {
             return Err(self.damaged(position, "incomplete record batch"));
         }
         let chunk = self.read_now(position, len).await?;

@@ -2,13 +2,15 @@
 
 use crate::disk::{Disk, DiskResult};
 use crate::retained::SegmentReader;
-use protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchView, LOG_OVERHEAD_BYTES};
+use protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchView, CRC_START, LOG_OVERHEAD_BYTES};
 use std::ops::ControlFlow;
 
 /// How much is read at once. Bytes.
 const CHUNK_BYTES: usize = 512 * 1024;
 /// No batch is larger: protects against a damaged length field. Bytes.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 30;
+/// A larger batch is read into memory only after its checksum has confirmed its length.
+const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
 
 /// Why a scan ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,13 +66,38 @@ pub(crate) async fn scan_batches<D: Disk>(
         }
         let is_short = chunk.len() < len;
         position += at as u64;
-        if at == 0 && (is_short || position + needed_bytes as u64 > to) {
+        let is_cut_off = at == 0 && (is_short || position + needed_bytes as u64 > to);
+        if is_cut_off || !may_allocate(file, position, needed_bytes).await? {
             let error = BatchError::Truncated { needed: needed_bytes, available: chunk.len() };
             return Ok(Scanned { position, end: ScanEnd::NotABatch(error) });
         }
         want = CHUNK_BYTES.max(needed_bytes);
     }
     Ok(Scanned { position, end: ScanEnd::Complete })
+}
+
+/// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt byte
+/// there could otherwise cost as much memory as the segment has bytes.
+pub(crate) async fn may_allocate<D: Disk>(
+    file: &SegmentReader<D>,
+    position: u64,
+    size: usize,
+) -> DiskResult<bool> {
+    if size <= UNVERIFIED_BYTES_MAX {
+        return Ok(true);
+    }
+    let verify = async {
+        let (header, mut crc) = (file.read_at(position, CRC_START).await?, 0);
+        for at in (CRC_START..size).step_by(CHUNK_BYTES) {
+            let len = CHUNK_BYTES.min(size - at);
+            crc = crc32c::crc32c_append(crc, &file.read_at(position + at as u64, len).await?);
+        }
+        DiskResult::Ok(header.ends_with(&crc.to_be_bytes()))
+    };
+    match Box::pin(verify).await {
+        Err(error) if error.is_unreadable() => Ok(false),
+        verified => verified,
+    }
 }
 
 /// The size of the batch whose first bytes are `bytes`, if they tell and it can be.
@@ -81,5 +108,38 @@ pub(crate) fn batch_size_at(bytes: &[u8]) -> Option<usize> {
             (LOG_OVERHEAD_BYTES..=MAX_BATCH_BYTES).contains(&needed).then_some(needed)
         }
         Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::rc::Rc;
+
+    use protocol::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+    use crate::disk::{OpenMode, SimDisk};
+    use crate::partition::directory::write_file;
+    use crate::retained::Retained;
+    use crate::store::disk_gates::DiskGates;
+    use crate::types::{Offset, PartitionId, TopicIdPartition};
+
+    #[test]
+    fn a_huge_length_is_trusted_only_if_the_checksum_confirms_it() {
+        futures::executor::block_on(async {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.append(0, None, Some(&vec![7; UNVERIFIED_BYTES_MAX]), &[]);
+            let (batch, disk, directory) = (builder.build().unwrap(), SimDisk::new(1), Path::new("/data"));
+            disk.create_dir_all(directory).await.unwrap();
+            write_file(&disk, &directory.join("log"), &batch).await.unwrap();
+            let file = Rc::new(disk.open(&directory.join("log"), OpenMode::READ).await.unwrap());
+            let retained =
+                Retained::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
+            let id = TopicIdPartition::new(uuid::Uuid::nil(), PartitionId(0));
+            let file = SegmentReader::new(file, retained.await.unwrap(), id, Offset::ZERO);
+            assert!(may_allocate(&file, 0, batch.len()).await.unwrap());
+            assert!(!may_allocate(&file, 0, batch.len() - 1).await.unwrap());
+        });
     }
 }
