@@ -195,7 +195,7 @@ impl<D: Disk> LogInner<D> {
         for path in &paths {
             let mut target = with_ending(path, ending);
             // A file that was set aside earlier may have other records.
-            for number in 1..KEPT_VERSIONS_MAX {
+            for number in 1_u64.. {
                 if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
                     break;
                 }

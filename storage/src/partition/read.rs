@@ -158,6 +158,10 @@ impl<D: Disk> PartitionLog<D> {
         mut read: ReadOutcome,
         wanted: Wanted,
     ) -> Result<ReadOutcome, ReadError> {
+        // The last records were lost, and given up.
+        if read.bytes == 0 && wanted.from < wanted.upper && read.next_offset >= wanted.upper {
+            return Ok(ReadOutcome::placeholders(wanted.from, wanted.upper));
+        }
         loop {
             let rest = read.without_placeholders();
             if rest.bytes > 0 || read.bytes == 0 {

@@ -180,12 +180,17 @@ impl<D: Disk> LogInner<D> {
         // Retention and compaction may have left gaps since. A replica fetches these records again instead.
         let is_dense = is_trusted && (!is_stale || self.state.borrow().can_start_over());
         // Segments that no checkpoint knows of: written after the last one, or all if there is none.
-        let mut is_complete = true;
+        let mut partly_read = None;
+        let salvages = !is_dense && records_integrity && !self.state.borrow().can_start_over();
         for segment in segments {
             let written_end = self.state.borrow().written_end;
+            let follows_damage = salvages && segment.size > 0 && segment.base_offset > written_end;
+            if let Some(previous) = partly_read.take_if(|_| follows_damage) {
+                self.leave_to_repair(&previous);
+            }
             let is_next = match is_dense {
                 true => segment.base_offset == written_end,
-                false => is_complete && segment.base_offset >= written_end,
+                false => partly_read.is_none() && segment.base_offset >= written_end,
             };
             if !is_next {
                 if is_trusted || segment.size == 0 {
@@ -206,7 +211,7 @@ impl<D: Disk> LogInner<D> {
             self.note_findings(|findings| findings.unsynced.push(segment.base_offset));
             let (bytes, complete) = self.extend_from(segment.size, limit(&segment), is_dense).await?;
             scanned_bytes += bytes;
-            is_complete = complete;
+            partly_read = (!complete).then_some(segment);
         }
         if is_stale {
             self.mark_incomplete(
@@ -221,6 +226,15 @@ impl<D: Disk> LogInner<D> {
         }
         self.state.borrow_mut().segments_recovered();
         Ok(scanned_bytes)
+    }
+
+    /// Takes all of a closed segment's file into the log, so that a repair salvages the batches after its damage.
+    fn leave_to_repair(&self, file: &SegmentMeta) {
+        tracing::error!(path = %self.segment_file(file.base_offset, "log").display(), "a segment is damaged");
+        self.state.borrow_mut().segment_flagged(file.base_offset, |segment| {
+            (segment.size, segment.max_timestamp, segment.is_corrupt) = (file.size, None, true);
+        });
+        self.note_findings(|findings| findings.is_untrimmed = false);
     }
 
     /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted or unknown topic out of the way.

@@ -722,3 +722,29 @@ fn a_truncation_is_not_misled_by_corrupt_offsets() {
         assert!(run.read_all(&log, Offset::ZERO, 1 << 20) == peer.content[..8 * size], "{byte}");
     }
 }
+
+#[test]
+fn the_only_replica_salvages_a_damaged_segment_without_its_checkpoints() {
+    let (disk, peer) = stopped();
+    let size = peer.content.len() as u64 / BATCHES as u64;
+    disk.corrupt(&segments(&disk)[0], 2 * size + 100, 1);
+    remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
+    let (mut run, log) = open(&disk);
+    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
+    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    run.pool.run_until(run.store.accept_incomplete(&log, WallClockMs(NOW))).unwrap();
+    assert_eq!(unreadable(&mut run, &log, &peer.content), [2]);
+}
+
+#[test]
+fn a_consumer_gets_past_records_that_were_given_up_at_the_end_of_the_log() {
+    let (disk, _) = stopped();
+    remove(&disk, segments(&disk).last().unwrap());
+    let (mut run, log) = open(&disk);
+    let nobody = Peer { content: Vec::new(), lacking: 0..BATCHES };
+    run.pool.run_until(run.store.repair(&log, &nobody)).unwrap();
+    let lost = log.damage().missing.remove(0);
+    run.pool.run_until(run.store.accept_missing(&log, lost.clone())).unwrap();
+    let read = run.pool.run_until(log.read(lost.start, lost.end, 1000, true)).unwrap().slices.concat();
+    assert_eq!(iter_batches(&read).flatten().map(|batch| batch.next_offset()).last(), Some(BATCHES));
+}

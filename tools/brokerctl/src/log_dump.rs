@@ -154,7 +154,7 @@ fn is_set_aside(path: &Path) -> bool {
 
 /// The offset in a segment file's name.
 fn base_offset_of(path: &Path) -> Option<i64> {
-    let stem = path.file_stem()?.to_str()?;
+    let (stem, _) = path.file_name()?.to_str()?.split_once('.')?;
     (stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit())).then(|| stem.parse().ok())?
 }
 

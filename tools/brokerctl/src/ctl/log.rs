@@ -273,7 +273,7 @@ fn write_repair(
         let action = if replica.offline_reason.is_some() {
             "none: see the broker's log"
         } else {
-            "none: it is repaired from the other replicas once the partition has a leader"
+            "none: it is repaired from the other replicas, which needs an intact leader"
         };
         row(replica, damage_text(replica), action)
     }));

@@ -27,6 +27,8 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let (mut batches, mut records, mut sound) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
     let is_recycled = may_have_old_bytes(path).map_err(read_error)?;
+    // After the last intact batch: the length of a corrupt one may skip others.
+    let mut search_from = 0;
     loop {
         let position = reader.position;
         let mut damage = |output: &mut Output<'_, _>, reason: String| {
@@ -34,7 +36,17 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             output.print(&Line::Damage { path: &name, position, reason })
         };
         let found = reader.next().map_err(read_error)?;
-        if is_recycled && found.breaks_off(next_offset) {
+        let is_old = is_recycled && found.breaks_off(next_offset);
+        if (is_old || matches!(found, Found::NoBatch { .. }))
+            && reader.skip_damage(search_from, next_offset).map_err(read_error)?
+        {
+            // Otherwise a running broker has just written it.
+            if reader.position != position {
+                damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
+            }
+            continue;
+        }
+        if is_old {
             output.print(&Line::OldBytes { path: &name, position, bytes: reader.len - position })?;
             reader.position = position;
             break;
@@ -70,6 +82,7 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             Ok(()) if printed && output.args.records && !output.args.quiet => print_records(&batch, output)?,
             Ok(()) => {}
         }
+        search_from = if checked.is_ok() { reader.position } else { position + 1 };
         next_offset = next_offset.max(batch.next_offset());
         batches += 1;
         records += u64::try_from(batch.record_count()).unwrap_or(0);
@@ -114,7 +127,7 @@ fn print_records(batch: &BatchView<'_>, output: &mut Output<'_, impl Write>) -> 
 pub(super) enum Found {
     /// A whole batch; its contents have not been checked.
     Batch(Vec<u8>),
-    /// Bytes that are no batch; without a length there is no way to the next one.
+    /// Bytes that are no batch.
     NoBatch { reason: BatchError, rest: u64 },
     /// Zeros up to the end of the file: segments are written in whole blocks.
     Zeros(u64),
@@ -175,6 +188,34 @@ impl SegmentReader {
         }
         self.position += needed as u64;
         Ok(Found::Batch(bytes))
+    }
+
+    /// Moves to the first batch from position `from` on that has a valid checksum and does not precede `offset`.
+    /// Returns false if there is none.
+    fn skip_damage(&mut self, from: u64, offset: i64) -> io::Result<bool> {
+        const WINDOW_BYTES: usize = 1 << 20;
+        // A segment spans at most this many offsets.
+        let offsets = offset..=offset.saturating_add(i32::MAX.into());
+        for start in (from..self.len).step_by(WINDOW_BYTES) {
+            let window = self.read_at(start, WINDOW_BYTES + BATCH_HEADER_BYTES - 1)?;
+            for (position, header) in (start..).zip(window.windows(BATCH_HEADER_BYTES)) {
+                if header.first_chunk().is_some_and(|base| offsets.contains(&i64::from_be_bytes(*base)))
+                    && let Err(BatchError::Truncated { needed, .. }) = BatchView::parse(header)
+                    && position + needed as u64 <= self.len
+                    && BatchView::parse(&self.read_at(position, needed)?).and_then(BatchView::checked).is_ok()
+                {
+                    self.position = self.file.seek(io::SeekFrom::Start(position))?;
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn read_at(&mut self, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.file.seek(io::SeekFrom::Start(position))?;
+        self.file.by_ref().take(len as u64).read_to_end(&mut bytes).map(|_| bytes)
     }
 
     fn no_batch(&mut self, reason: BatchError, rest: u64, seen: &[u8]) -> io::Result<Found> {

@@ -57,6 +57,18 @@ fn dumped(args: &LogDumpArgs) -> (String, Result<(), LogDumpError>) {
 }
 
 #[test]
+fn a_dump_continues_after_holes() {
+    let data = tempfile::tempdir().unwrap();
+    let path = data.path().join("00000000000000000000.log.damaged.lost");
+    let batches = [2, 10, 20].map(|offset| batch(offset, Compression::None));
+    // The first header lies across two reads.
+    fs::write(&path, [vec![0; (1 << 20) - 5], batches.join(&[0; 5000][..])].concat()).unwrap();
+    let (text, result) = dumped(&args(&path));
+    assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{result:?}");
+    assert_eq!(["baseOffset: ", "continuing at"].map(|part| text.matches(part).count()), [3, 3], "{text}");
+}
+
+#[test]
 fn files_that_were_set_aside_are_dumped_only_by_name() {
     let data = tempfile::tempdir().unwrap();
     partition(data.path());
