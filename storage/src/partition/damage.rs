@@ -21,6 +21,9 @@ use crate::{
 use protocol::records::BatchView;
 use std::{ops::Range, rc::Rc};
 
+/// The last check of a batch's header.
+pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
+
 /// The part of a log's damage that does not belong to one segment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Damage {
@@ -171,14 +174,14 @@ impl LogFields {
                 return Err("the batch overlaps the next one");
             }
             if self.leader_epochs.latest().is_some_and(|latest| batch.leader_epoch() > latest.0) {
-                return Err("the batch has a wrong leader epoch");
+                return Err(WRONG_EPOCH);
             }
         } else if self
             .leader_epochs
             .epoch_for_offset(base)
             .is_some_and(|epoch| epoch != LeaderEpoch(batch.leader_epoch()))
         {
-            return Err("the batch has a wrong leader epoch");
+            return Err(WRONG_EPOCH);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use crate::{
     disk::{BLOCK, Disk},
     error::StorageError,
     partition::{
+        damage::WRONG_EPOCH,
         log::LogInner,
         scan::{batch_size_at, may_allocate},
         segment::SegmentMeta,
@@ -44,6 +45,7 @@ pub(super) struct IntactBatches<'a, D: Disk> {
     is_at_damage: bool,
     /// Damage lies between `next_offset` and `position`.
     follows_damage: bool,
+    checks_epochs: bool,
 }
 
 impl<'a, D: Disk> IntactBatches<'a, D> {
@@ -67,7 +69,26 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             next_offset,
             is_at_damage: false,
             follows_damage: false,
+            checks_epochs: true,
         })
+    }
+
+    /// For a recovery that has yet to learn the segment's leader epochs.
+    pub fn with_any_epoch(self) -> Self {
+        Self { checks_epochs: false, ..self }
+    }
+
+    fn check(
+        &self,
+        batch: &BatchView<'_>,
+        previous_end: Option<Offset>,
+        following: &[u8],
+    ) -> Result<(), &'static str> {
+        let state = self.log.state.borrow();
+        match state.check_batch(batch, previous_end, &self.offsets, following) {
+            Err(WRONG_EPOCH) if !self.checks_epochs => state.check_checksum(batch),
+            checked => checked,
+        }
     }
 
     /// Whether the segment has a file that is not empty.
@@ -98,12 +119,9 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         }
         let chunk = self.read_batches(self.position, pace).await?;
         let (mut at, mut problem) = (0, "no record batch is readable here");
-        let state = self.log.state.borrow();
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
             let previous_end = (!self.follows_damage).then_some(self.next_offset);
-            if let Err(found) =
-                state.check_batch(&batch, previous_end, &self.offsets, &chunk[at + batch.size()..])
-            {
+            if let Err(found) = self.check(&batch, previous_end, &chunk[at + batch.size()..]) {
                 problem = found;
                 break;
             }
@@ -214,7 +232,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         let bytes = self.read(position, size + BATCH_HEADER_BYTES).await?;
         let Ok(batch) = BatchView::parse(&bytes) else { return Ok(false) };
         let (state, following) = (self.log.state.borrow(), &bytes[size..]);
-        if state.check_batch(&batch, None, &self.offsets, following).is_err() {
+        if self.check(&batch, None, following).is_err() {
             return Ok(false);
         }
         // No predecessor vouches for its base offset, so its successor has to.

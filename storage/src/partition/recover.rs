@@ -9,6 +9,7 @@ use crate::{
         cleaner::swap,
         damaged_files::{DAMAGED_ENDING, is_salvaged},
         directory::{METADATA_FILE, parse_metadata, remove_index, remove_segment},
+        intact::{IntactBatches, Stretch},
         log::LogInner,
         recycle::MARK_FILE,
         scan::{ScanEnd, scan_batches},
@@ -18,7 +19,7 @@ use crate::{
     store::checkpoint::PartitionCheckpoint,
     types::{Offset, TopicIdPartition},
 };
-use protocol::uuid_text;
+use protocol::{records::iter_batches, uuid_text};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
@@ -183,11 +184,12 @@ impl<D: Disk> LogInner<D> {
         let mut partly_read = None;
         let salvages = !is_dense && records_integrity && !self.state.borrow().can_start_over();
         for segment in segments {
-            let written_end = self.state.borrow().written_end;
-            let follows_damage = salvages && segment.size > 0 && segment.base_offset > written_end;
+            let follows_damage =
+                salvages && segment.size > 0 && segment.base_offset > self.state.borrow().written_end;
             if let Some(previous) = partly_read.take_if(|_| follows_damage) {
-                self.leave_to_repair(&previous);
+                Box::pin(self.leave_to_repair(&previous, segment.base_offset)).await?;
             }
+            let written_end = self.state.borrow().written_end;
             let is_next = match is_dense {
                 true => segment.base_offset == written_end,
                 false => partly_read.is_none() && segment.base_offset >= written_end,
@@ -229,12 +231,29 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Takes all of a closed segment's file into the log, so that a repair salvages the batches after its damage.
-    fn leave_to_repair(&self, file: &SegmentMeta) {
+    /// Their transactions, producers and leader epochs are applied now, before those of the segment at `end`.
+    async fn leave_to_repair(&self, file: &SegmentMeta, end: Offset) -> Result<(), StorageError> {
         tracing::error!(path = %self.segment_file(file.base_offset, "log").display(), "a segment is damaged");
+        self.state.borrow_mut().gaps_allowed(end);
+        let mut intact = IntactBatches::open(self, file, file.base_offset..end).await?.with_any_epoch();
+        loop {
+            let bytes = match intact.next().await? {
+                Stretch::Batches(bytes) => bytes,
+                Stretch::Damage(..) => continue,
+                Stretch::End => break,
+            };
+            let mut state = self.state.borrow_mut();
+            for batch in iter_batches(&bytes).flatten() {
+                if Offset(batch.base_offset()) >= state.written_end {
+                    state.batch_found(&batch);
+                }
+            }
+        }
         self.state.borrow_mut().segment_flagged(file.base_offset, |segment| {
             (segment.size, segment.max_timestamp, segment.is_corrupt) = (file.size, None, true);
         });
         self.note_findings(|findings| findings.is_untrimmed = false);
+        Ok(())
     }
 
     /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted or unknown topic out of the way.

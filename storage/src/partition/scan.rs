@@ -66,7 +66,7 @@ pub(crate) async fn scan_batches<D: Disk>(
         }
         let is_short = chunk.len() < len;
         position += at as u64;
-        let is_cut_off = at == 0 && (is_short || position + needed_bytes as u64 > to);
+        let is_cut_off = at == 0 && is_short || position + needed_bytes as u64 > to;
         if is_cut_off || !may_allocate(file, position, needed_bytes).await? {
             let error = BatchError::Truncated { needed: needed_bytes, available: chunk.len() };
             return Ok(Scanned { position, end: ScanEnd::NotABatch(error) });

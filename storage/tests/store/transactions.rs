@@ -651,3 +651,19 @@ fn a_log_knows_of_transactions_what_a_walk_over_it_tells() {
         }
     }
 }
+
+#[test]
+fn a_marker_after_damage_ends_its_transaction_although_the_checkpoints_are_lost() {
+    let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(small_segments())));
+    let (mut run, log) = open(&disk, &spec);
+    produce(&log, data(7, 0, 0, true), 1).unwrap();
+    produce(&log, BatchOptions::default(), 10).unwrap();
+    end(&log, (7, 0), true, 0, ONE_EPOCH).unwrap();
+    produce(&log, BatchOptions::default(), 25).unwrap();
+    all_durable(&mut run);
+    run.shutdown();
+    disk.corrupt(&crate::repair::segments(&disk)[0], 400, 1);
+    crate::repair::remove(&disk, "/data/shards/0/0/checkpoints".as_ref());
+    let (_run, log) = open(&disk, &spec);
+    assert_eq!((log.damage().corrupt.pop(), stable(&log)), (Some(Offset(0)..Offset(12)), 37));
+}
