@@ -122,7 +122,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Releases about `bytes_max` of the reservation, or all of it. Returns how many bytes.
     ///
-    /// Needs no sync: recovery trims whatever a crash leaves behind the last batch.
+    /// Only the last step is synced: the shutdown then has nothing to trim, and the next start expects no surplus.
     pub(crate) async fn release_reserved(
         &self,
         _writing: &WritingGuard<'_, D>,
@@ -140,8 +140,14 @@ impl<D: Disk> LogInner<D> {
             (*state.segments.last().expect("it has a reservation"), from, to)
         };
         let _counted = self.shared.reservations.keep_counting(from - to);
-        let trimmed =
-            async { self.trim_to(&*self.segment_for_writing(active.base_offset).await?, &active, to).await };
+        let trimmed = async {
+            let file = self.segment_for_writing(active.base_offset).await?;
+            self.trim_to(&file, &active, to).await?;
+            if to - active.size >= BLOCK as u64 {
+                return Ok(());
+            }
+            file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.shared.fail(error))
+        };
         // If the file is still long, the shutdown has to trim it.
         trimmed.await.inspect_err(|_| self.state.borrow_mut().file_extended(from))?;
         Ok(from - to)
