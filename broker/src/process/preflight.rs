@@ -64,8 +64,10 @@ impl Prepared {
         let (io, plan) = (problems.note(IoPlan::new(config)), problems.note(Plan::new(config)));
         problems.note(TopicDefaults::from_properties(&config.topic_defaults));
         problems.note(super::data_dirs::check(config));
-        problems.note(storage::data_dir::check(&config.data_dir));
-        problems.note(super::sequence::check(&config.data_dir));
+        // An outdated layout has a remedy that loses less.
+        if problems.note(storage::data_dir::check(&config.data_dir)).is_some() {
+            problems.note(super::sequence::check(&config.data_dir));
+        }
         warnings.extend(cluster_id_warning(config));
         if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
             let directory = Path::new(".").join(file.parent().unwrap_or(file));

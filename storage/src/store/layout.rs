@@ -160,8 +160,9 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
     if let Some(newer) = generations.iter().find(|newer| **newer > generation && is_written(**newer)) {
         return Err(io::Error::other(format!(
             "its layout file names shards/{generation}, but the newer shards/{newer} has been in use. If only layout and \
-             shards/ were restored, move shards/{generation} out of shards/. If a whole backup was copied over the \
-             directory, it now mixes old and new files: keep it, and restore the backup to an empty directory"
+             shards/ were restored, move shards/{generation} out of shards/, and delete shards/sequence. If a whole \
+             backup was copied over the directory, it now mixes old and new files: keep it, and restore the backup to \
+             an empty directory"
         )));
     }
     let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
