@@ -11,7 +11,7 @@ use protocol::records::{
 use storage::retained::SegmentFile;
 
 use super::{
-    LogDumpError, Output, base_offset_of,
+    LogDumpError, Output, base_offset_of, kind_of,
     line::{BatchLine, Line, RecordLine},
 };
 
@@ -37,9 +37,10 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
         };
         let found = reader.next().map_err(read_error)?;
         let is_old = is_recycled && found.breaks_off(next_offset);
-        if (is_old || matches!(found, Found::NoBatch { .. }))
-            && reader.skip_damage(search_from, next_offset).map_err(read_error)?
-        {
+        // In a log's own segment, old bytes are no damage, and their records may look like batches.
+        let may_be_hole =
+            if is_old { kind_of(path).is_none() } else { matches!(found, Found::NoBatch { .. }) };
+        if may_be_hole && reader.skip_damage(search_from, next_offset).map_err(read_error)? {
             // Otherwise a running broker has just written it.
             if reader.position != position {
                 damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
@@ -83,7 +84,9 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             Ok(()) => {}
         }
         search_from = if checked.is_ok() { reader.position } else { position + 1 };
-        next_offset = next_offset.max(batch.next_offset());
+        if checked.is_ok() {
+            next_offset = next_offset.max(batch.next_offset());
+        }
         batches += 1;
         records += u64::try_from(batch.record_count()).unwrap_or(0);
     }
