@@ -144,9 +144,9 @@ impl FairPool {
 
     /// Whether a request can reach `total` only if a waiting one gives up. Rejecting those ensures that the latest
     /// waiter can proceed once the running requests have finished.
-    fn would_deadlock(&self, tenant: Tenant, total: usize, held_per_free: usize) -> bool {
+    fn would_deadlock(&self, state: &State, tenant: Tenant, total: usize, held_per_free: usize) -> bool {
         let (mut used, mut held) = (total, total);
-        for waiter in self.lock().waiters.iter().filter(|waiter| !waiter.grant.is_closed()) {
+        for waiter in &state.waiters {
             used += waiter.held;
             held += if waiter.tenant.key() == tenant.key() { waiter.held } else { 0 };
         }
@@ -216,9 +216,6 @@ impl FairPool {
         held_per_free: usize,
     ) -> Result<Share, Shortage> {
         self.check_size(held + amount, held_per_free)?;
-        if held > 0 && self.would_deadlock(tenant, held + amount, held_per_free) {
-            return Err(self.reject(Shortage::Exhausted(self.name)));
-        }
         let granted = match self.take_or_enqueue(tenant, held, amount, held_per_free) {
             Ok(share) => return Ok(share),
             Err(granted) => tokio::time::timeout(QUEUE_TIMEOUT, granted).await,
@@ -245,7 +242,10 @@ impl FairPool {
             let levels = waiter.common_levels(tenant);
             turns[..levels].copy_from_slice(&waiter.turns[..levels]);
         }
-        state.waiters.push(Waiter { tenant, held, amount, held_per_free, turns, grant });
+        // Dropping `grant` rejects the request.
+        if held == 0 || !self.would_deadlock(&state, tenant, held + amount, held_per_free) {
+            state.waiters.push(Waiter { tenant, held, amount, held_per_free, turns, grant });
+        }
         Err(granted)
     }
 
@@ -358,7 +358,7 @@ impl fmt::Debug for Share {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
+    use oneshot::error::TryRecvError::{Closed, Empty};
 
     use super::*;
 
@@ -367,10 +367,9 @@ mod tests {
         static POOL: FairPool = FairPool::with_reserve("test", 100);
         let tenant = Tenant::default();
         let [_waiting, rejected] = [35, 35].map(|amount| POOL.take(tenant, amount).unwrap());
-        assert!(!POOL.would_deadlock(tenant, 45, HELD_PER_FREE), "the other one may finish");
-        let mut granted = POOL.take_or_enqueue(tenant, 35, 10, HELD_PER_FREE).unwrap_err();
-        let outcome = POOL.wait_for_more(tenant, 35, 10).now_or_never().unwrap();
-        assert_eq!(outcome.unwrap_err(), Shortage::Exhausted("test"));
+        let [mut granted, mut denied] =
+            [(); 2].map(|()| POOL.take_or_enqueue(tenant, 35, 10, HELD_PER_FREE).unwrap_err());
+        assert_eq!([granted.try_recv().unwrap_err(), denied.try_recv().unwrap_err()], [Empty, Closed]);
         drop(rejected);
         assert_eq!(granted.try_recv().unwrap().amount(), 10);
     }
