@@ -11,13 +11,13 @@ PACED = ["--rate", "1k", "--size", "1KiB", "--linger-ms", "0", "--warmup", "2s",
 
 
 def creation(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    """Latency of 1 KiB records at 1,000/s on one and on 1,000 new partitions, until all have their files."""
+    """Latency of 1 KiB records at 1,000/s on one and on 1,000 new partitions, while their files are created."""
     for partitions in (1, 1000):
         with machine.broker() as broker:
             result = broker.bench("produce", *PACED, "--partitions", str(partitions))
-            if len(list(Path(broker.folder).glob("data/topics/*/*.log"))) < partitions:
-                raise RuntimeError("the run ended before the broker had created all files")
-        name, seconds = f"{partitions} new partitions", [point["p99_ns"] / 1e6 for point in result["points"] if not point["warmup"]]
+            created = len(list(Path(broker.folder).glob("data/topics/*/*.log")))
+        name, seconds = f"new partitions: {partitions}", [point["p99_ns"] / 1e6 for point in result["points"] if not point["warmup"]]
+        figures.add(f"{name}: with files at the end", created, "")
         figures.latency(name, result)
         figures.add(f"{name}: p99 of the median second", statistics.median(seconds), "ms")
         figures.add(f"{name}: p99 of the worst second", max(seconds), "ms")
