@@ -1,4 +1,4 @@
-//! What a request pays for access control lists: to decide, and to find that the same was decided before.
+//! Benchmarks of ACL authorization, with and without the decision cache.
 
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,7 +11,7 @@ use coord::security::{
 };
 use divan::Bencher;
 
-/// Rights of this many users on one topic, and as many on the beginnings of names.
+/// The numbers of users. Each user has one literal and one prefixed ACL that match the topic.
 const USERS: [usize; 2] = [1, 100];
 
 fn acls(users: usize) -> Acls {

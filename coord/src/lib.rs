@@ -1,10 +1,11 @@
-//! Decisions without I/O: what a cluster knows, and who may change it.
+//! State machines without I/O: cluster metadata, replication and coordinators.
 //!
-//! The large parts are crates of their own in this directory, which build in parallel, and are re-exported here.
+//! The large parts are crates of their own in this directory, which build in parallel, and are re-exported
+//! here.
 //!
 //! | module | crate | owns |
 //! |---|---|---|
-//! | [`config`], [`security`], [`coordinator`] and others | [`coord_base`] | what all of the following share |
+//! | [`config`], [`security`], [`coordinator`] and others | [`coord_base`] | types and helpers shared by all modules below |
 //! | [`quorum`] | `coord-quorum` | one node's side of the Raft group that agrees on the metadata log |
 //! | [`metadata`], [`health`] | `coord-metadata` | the metadata image, its records, and the functions that decide on changes |
 //! | [`replica`] | `coord-replica` | the replication of one partition, without the log and the network |
@@ -14,11 +15,12 @@
 //! | [`share`] | | share partitions: locks, acknowledgements and retries of a queue's records |
 //! | [`remote`] | | the catalog of tiered storage, and the steps of restore points |
 //! | [`recovery`] | | rebuilding the quorum from one node's log after a majority is lost |
-//! | [`client_metrics`] | | which metrics a client is asked for, and which of its pushes are admitted |
+//! | [`client_metrics`] | | the metrics requested from a client, and the admission of its pushes |
 //!
-//! Nothing here opens a socket or a file, reads a clock or draws a random number by itself: time and randomness are arguments, and
-//! every change has the same three steps. A function *decides* (reads the image, returns records and the reply to give once they are
-//! durable), the shell *records* them in the metadata log, and the image *replays* them. Loading after a restart is the last step alone.
+//! This crate opens no sockets or files, reads no clock and generates no random numbers: time and randomness
+//! are arguments. Every change has the same three steps. A function *decides* (reads the image, and returns
+//! records and the reply to send once they are durable), the shell *records* them in the metadata log, and
+//! the image *replays* them. Loading after a restart consists only of the last step.
 
 pub mod client_metrics;
 pub mod recovery;

@@ -1,7 +1,8 @@
-//! Rebuilds the metadata quorum from one node's log, after a majority of the voters is lost for good.
+//! Rebuilds the metadata quorum from one node's log after the permanent loss of a majority of the voters.
 //!
-//! The lost voters may have committed entries that this log lacks. Every counter therefore jumps past anything they can have
-//! reached, so that no epoch or producer id is used twice and other nodes replace their logs with this one.
+//! The lost voters may have committed entries that this log lacks. Every counter therefore jumps past
+//! anything they can have reached, so that no epoch or producer id is used twice and other nodes replace
+//! their logs with this one.
 
 use storage::data_dir::FormatVersion;
 use uuid::{Builder, Version};
@@ -19,7 +20,8 @@ use crate::types::{BrokerId, LeaderEpoch};
 const INDEX_BITS: u32 = 40;
 const TERM_JUMP: u64 = 1 << 20;
 
-/// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered again in a lost entry.
+/// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered
+/// again in a lost entry.
 pub const RECOVERED_ID: Version = Version::Sha1;
 
 /// How many recoveries precede the entry at `index`.
@@ -27,9 +29,10 @@ pub fn recoveries_before(index: u64) -> u64 {
     index >> INDEX_BITS
 }
 
-/// A topic of `earlier` whose creation or later changes are missing from `later`, which therefore does not continue its history.
+/// Finds a topic of `earlier` whose creation or later changes are missing from `later`, which shows that
+/// their histories have diverged.
 pub fn find_lost_topic<'a>(earlier: &'a MetadataImage, later: &MetadataImage) -> Option<&'a str> {
-    // With a margin, because an id leaves the set when it is created again.
+    // The limit has a margin, because an id leaves the set of deleted topics when it is created again.
     let knows_all_deletions =
         earlier.format_version() >= FormatVersion::V3 && later.deleted_topics().len() < DELETIONS_MAX / 2;
     let is_lost = |topic: &TopicImage| match later.topic_by_id(topic.id) {
@@ -41,22 +44,23 @@ pub fn find_lost_topic<'a>(earlier: &'a MetadataImage, later: &MetadataImage) ->
     earlier.topics().find(|topic| is_lost(topic)).map(|topic| &*topic.name)
 }
 
-/// What a node's metadata log holds, including entries that it does not know to be committed.
+/// The state in a surviving node's metadata log, including entries that are not known to be committed.
 #[derive(Debug)]
 pub struct Survivor {
-    /// The last entry.
+    /// The position of the last entry.
     pub last: LogPosition,
-    /// The members after it.
+    /// The quorum members as of `last`.
     pub members: Members,
-    /// The metadata after it.
+    /// The metadata as of `last`.
     pub image: MetadataImage,
-    /// Why the next entry cannot be applied: a leader that was restored from a backup has appended to a history that it did not have.
+    /// The reason why the entry after `last` cannot be applied: a leader that was restored from a backup has
+    /// appended to a history that it did not have.
     pub conflict: Option<String>,
     term: u64,
 }
 
 impl Survivor {
-    /// Replays a log. The error says what is wrong with it.
+    /// Replays a log. The error describes why the log is unusable.
     pub fn read(log: &Recovered) -> Result<Survivor, String> {
         let decode = |data: &[u8]| match data.is_empty() {
             true => Ok(Vec::new()),
@@ -66,7 +70,7 @@ impl Survivor {
         let mut image = MetadataImage::new();
         image.replay_all(&decode(&snapshot.data)?).map_err(|error| error.to_string())?;
         for (at, entry) in log.entries.iter().enumerate().filter(|(_, entry)| entry.kind == EntryKind::Data) {
-            // An entry that cannot be decoded is of a newer release, and no conflict.
+            // An entry that cannot be decoded comes from a newer release, and is not a conflict.
             if let Err(why) = image.replay_all(&decode(&entry.data)?) {
                 let before = Recovered { entries: log.entries[..at].to_vec(), ..log.clone() };
                 return Ok(Survivor { conflict: Some(why.to_string()), ..Survivor::read(&before)? });
@@ -80,7 +84,7 @@ impl Survivor {
         Ok(Survivor { last, members, image, conflict: None, term: log.vote.term.max(last.term) })
     }
 
-    /// The log of a quorum in which `me` is the only voter.
+    /// Returns the log of a quorum in which `node_id` is the only voter.
     pub fn rebuild(&self, me: BrokerId) -> Vec<JournalRecord> {
         let mut records: Vec<MetadataRecord> =
             self.image.snapshot().into_iter().map(after_recovery).collect();
@@ -94,7 +98,8 @@ impl Survivor {
             term: self.term + TERM_JUMP,
             index: (recoveries_before(self.last.index) + 1) << INDEX_BITS,
         };
-        // A broker that is still running does not register again, so it must get the log unasked.
+        // A broker that is still running does not register again, so it must already be a learner to receive
+        // the log.
         let learners = self.image.brokers().map(|broker| broker.id).filter(|id| *id != me).collect();
         let members = Members { voters: vec![me], learners };
         vec![
@@ -126,14 +131,14 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
     record
 }
 
-/// Lets whichever complete replica returns first lead.
+/// Clears the leader and the ISR, so that the first complete replica to return is elected.
 fn await_election(state: &mut PartitionImage) {
     state.eligible_leader_replicas =
         state.replicas.iter().copied().filter(|id| state.is_complete(*id)).collect();
     (state.leader, state.in_sync_replicas) = (BrokerId::NONE, Box::default());
     state.leader_epoch = LeaderEpoch(state.leader_epoch.0.saturating_add(EPOCH_JUMP));
     state.partition_epoch = state.partition_epoch.saturating_add(EPOCH_JUMP);
-    // A lost node that returns after all may have committed records that the new leader lacks.
+    // A lost node may still return, with committed records that the new leader lacks.
     state.last_unclean_epoch = state.leader_epoch;
 }
 

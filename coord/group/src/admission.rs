@@ -10,16 +10,17 @@ use super::coordinator::GroupCoordinator;
 use super::either::Group;
 use super::memory::{self, Claimant, Growth, Pool};
 
-/// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with every commit.
+/// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with
+/// every commit.
 const SHORT_METADATA_BYTES: usize = 64;
 
-/// What the partitions of one commit have claimed so far.
+/// The memory that the partitions of one commit have claimed so far.
 #[derive(Debug, Default)]
 pub(super) struct CommitClaim<'a> {
     is_transactional: bool,
     record_bytes: usize,
     offset_bytes: usize,
-    /// Whether room was asked for before, by pool.
+    /// For each pool, whether this commit has already requested memory from it.
     has_asked: [bool; Pool::ALL.len()],
     /// The topic of the latest new offset; its cost and that of the group are claimed.
     topic: Option<&'a str>,
@@ -43,7 +44,7 @@ impl GroupCoordinator {
         Claimant { principal: self.principal.as_ref(), group_id, claimed_bytes: 0, is_permanent: false }
     }
 
-    /// What a group holds of a pool. For offsets this visits each of them, so a request must ask only once.
+    /// A group's usage of a pool. For offsets this visits each of them, so call it at most once per request.
     fn holding(&self, pool: Pool, group_id: &str) -> Holding {
         let (bytes, promised_bytes) = match pool {
             Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
@@ -72,7 +73,8 @@ impl GroupCoordinator {
         let claimed_bytes = if pool == Pool::Offsets { claim.offset_bytes } else { claim.record_bytes };
         let claimant =
             Claimant { claimed_bytes, is_permanent: !claim.is_transactional, ..self.claimant(group_id) };
-        // Once the request has been granted something, the group's size no longer matches what was charged for it.
+        // Once the request has been granted something, the group's size no longer matches what was charged
+        // for it.
         let is_first = !std::mem::replace(&mut claim.has_asked[pool as usize], true);
         let holding = || is_first.then(|| self.holding(pool, group_id));
         self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
@@ -90,7 +92,7 @@ impl GroupCoordinator {
         self.admits(Pool::Offsets, Growth::New(bytes), group_id)
     }
 
-    /// Whether there is room for optional data of members. It never takes the second half of their pool.
+    /// Whether there is memory for optional member data, which may use only the first half of the pool.
     pub(super) fn has_spare_member_memory(&self, bytes: usize) -> bool {
         self.memory.shard.used_bytes(Pool::Members) + bytes
             <= self.memory.shard.limit_bytes(Pool::Members) / 2
@@ -146,7 +148,7 @@ impl GroupCoordinator {
         self.admits_members(group.group_id(), Growth::Existing(after.saturating_sub(before)))
     }
 
-    /// Claims room for one partition of a commit.
+    /// Claims memory for one partition of a commit.
     pub(super) fn claim_offset<'a>(
         &self,
         claim: &mut CommitClaim<'a>,
@@ -219,7 +221,7 @@ mod tests {
         Pool::ALL.map(|pool| memory.used_bytes(pool))
     }
 
-    /// Repeats `attempt` while it gives `accepted`; returns the first other error.
+    /// Repeats `attempt` while it returns `accepted`, and returns the first other error code.
     fn fill(accepted: ErrorCode, attempt: impl FnMut(i32) -> ErrorCode) -> Option<ErrorCode> {
         (0..5_000).map(attempt).find(|code| *code != accepted)
     }

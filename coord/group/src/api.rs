@@ -1,4 +1,4 @@
-//! What goes into the coordinator and what comes out of it.
+//! The inputs and outputs of the group coordinator.
 
 use std::collections::BTreeSet;
 
@@ -16,43 +16,35 @@ use crate::share::state::ShareState;
 
 pub use coord_base::coordinator::{Now, ReplyToken, RequestContext};
 
-/// What a call to the group coordinator wants done.
+/// The records to append and the replies to send.
 pub type Output = coord_base::coordinator::Output<GroupRecord<'static>, GroupReply>;
 
-/// An answer, in the form in which it is encoded. Throttle times are the shell's.
+/// A response, ready for encoding. The shell fills in throttle times.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupReply {
-    /// To JoinGroup.
     JoinGroup(JoinGroupResponse<'static>),
-    /// To SyncGroup.
     SyncGroup(SyncGroupResponse<'static>),
-    /// To Heartbeat.
     Heartbeat(HeartbeatResponse<'static>),
-    /// To LeaveGroup.
     LeaveGroup(LeaveGroupResponse<'static>),
-    /// To OffsetCommit.
     OffsetCommit(OffsetCommitResponse<'static>),
-    /// To TxnOffsetCommit.
     TxnOffsetCommit(TxnOffsetCommitResponse<'static>),
-    /// To OffsetDelete.
     OffsetDelete(OffsetDeleteResponse<'static>),
-    /// To DeleteGroups: the results of the groups that this coordinator was asked about.
+    /// The results for the requested groups that belong to this coordinator.
     DeleteGroups(DeleteGroupsResponse<'static>),
-    /// To ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse<'static>),
-    /// To ShareGroupHeartbeat.
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse<'static>),
-    /// To a reset or a deletion of a share group's offsets: the ids of the topics that it has changed.
+    /// The ids of the topics changed by a reset or deletion of a share group's offsets.
     ShareOffsets(Result<BTreeSet<uuid::Uuid>, Refusal>),
-    /// To the leader of a share partition.
+    /// The reply to the leader of a share partition.
     ShareState(Result<ShareState, ErrorCode>),
-    /// To StreamsGroupHeartbeat, with the internal topics to create on behalf of the client. The result of that goes to
-    /// [`end_topic_creation`](super::GroupCoordinator::end_topic_creation).
+    /// The response, and the internal topics to create on behalf of the client. The result of their creation
+    /// goes to [`end_topic_creation`](super::GroupCoordinator::end_topic_creation).
     StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse<'static>, Vec<CreatableTopic<'static>>),
 }
 
 impl GroupReply {
-    /// The answer that takes this one's place when the records it depends on could not be appended.
+    /// Converts the reply into an error response, because the records that it depends on could not be
+    /// appended.
     pub(super) fn failed(self, code: ErrorCode) -> GroupReply {
         let error_code = code.code();
         match self {

@@ -1,12 +1,14 @@
-//! The minimum time between two target assignments of a group, which turns a burst of joins into few assignments.
+//! The minimum time between two target assignments of a group, which turns a burst of joins into few
+//! assignments.
 //!
-//! It is not stored, so a coordinator that has just loaded assigns at once.
+//! The timer is not persisted, so a coordinator that has just loaded assigns immediately.
 
 use super::coordinator::GroupCoordinator;
 use super::timers::Timer;
 
 impl GroupCoordinator {
-    /// The time until the group may get its next target assignment, if that is not now. An empty group never waits.
+    /// The time until the group may get its next target assignment, or `None` if it may now. An empty group
+    /// never waits.
     pub(super) fn assignment_delay_ms(&self, group_id: &str) -> Option<i32> {
         let (group_id, _) = self.groups.get_key_value(group_id).filter(|(_, group)| !group.is_empty())?;
         let deadline = self.timers.deadline_ms(&Timer::AssignmentInterval(group_id.clone()))?;

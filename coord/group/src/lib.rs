@@ -2,10 +2,10 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`api`] | what goes in and comes out of the coordinator: tokens, contexts, outputs, replies |
+//! | [`api`] | the coordinator's inputs and outputs: tokens, contexts, replies |
 //! | [`record`] | the records of `__consumer_offsets`, in Kafka's formats |
 //! | [`coordinator`] | [`GroupCoordinator`]: one partition of `__consumer_offsets`; replay, timers, dispatch |
-//! | [`either`] | [`Group`]: a name belongs to one group, of any type |
+//! | [`either`] | [`Group`]: a group of any type; each group id has exactly one type |
 //! | [`classic`] | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumer`] | the consumer protocol of KIP-848 |
 //! | [`streams`] | the streams protocol of KIP-1071 |
@@ -16,10 +16,11 @@
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
 //! | [`timers`] | deadlines, ordered |
 //!
-//! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. It has two kinds of state. What must survive a
-//! restart changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), live and at load alike. What need not (who waits for an answer, when a session
-//! ends) changes at once. The shell around it appends the records of each [`Output`] as one batch, replays them, and sends answers only
-//! when everything appended so far is durable; so a crash never takes back what somebody has been told.
+//! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. Its persistent state
+//! changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), both at run time
+//! and during loading. Transient state, such as waiting requests and session deadlines, changes immediately.
+//! The shell appends the records of each [`Output`] as one batch, replays them, and sends responses only when
+//! everything appended so far is durable, so a crash never undoes an acknowledged change.
 
 mod admission;
 pub mod api;

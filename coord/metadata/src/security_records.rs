@@ -1,4 +1,4 @@
-//! The bodies of records about security, byte by byte. See [`super::entry`] for their framing.
+//! The binary format of security records. See [`super::entry`] for their framing.
 //!
 //! ```text
 //! kind 15 AccessControlEntry := resource_type u8 | resource_name string | pattern_type u8 | principal string | host string | operation u8 | permission u8
@@ -6,14 +6,14 @@
 //! kind 16 ScramCredential    := user string | mechanism u8 (1 = SCRAM-SHA-256, 2 = SCRAM-SHA-512) | is_removed bool
 //!                               | unless removed: salt bytes | iterations u32 | stored_key bytes | server_key bytes
 //! kind 17 ClientQuota        := entity | key string | is_removed bool | unless removed: value f64
-//! entity                     := three times, for user, client id and address: 0 u8 (not a part) or 1 (the default) or 2 | name string
+//! entity                     := user, client id and address, each: 0 u8 (absent) or 1 (the default) or 2 | name string
 //! kind 18 DelegationToken    := id string | owner string | requester string | list of (renewer string) | issued i64 | expires i64 | ends i64
 //!                               | is_removed bool
 //! bytes                      := length u32 | bytes
 //! ```
 //!
-//! The aliases of a token's owner follow the renewers as `OwnerAlias:NAME`. Clients can only name renewers of type `User`,
-//! and to a release without aliases these are renewers that match nobody.
+//! The aliases of a token's owner follow the renewers as `OwnerAlias:NAME`. Clients can only name renewers of
+//! type `User`, so a release without aliases reads them as renewers that match no principal.
 
 use coord_base::codec::{Reader, RecordError, Writer};
 use coord_base::security::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
@@ -151,7 +151,7 @@ pub(super) fn decode_token(r: &mut Reader<'_>) -> Result<(DelegationToken, bool)
     }
     let id = r.string("token id")?.to_owned();
     let (owner, requester) = (principal(r, "owner")?, principal(r, "requester")?);
-    // The length of an empty string.
+    // Each renewer takes at least 4 bytes, the size of an empty string.
     let renewers = r.len(4, "renewers")?;
     let listed = (0..renewers).map(|_| principal(r, "renewer")).collect::<Result<Vec<_>, _>>()?;
     let (aliases, renewers): (Vec<_>, Vec<_>) = listed.into_iter().partition(|one| one.kind() == OWNER_ALIAS);

@@ -1,7 +1,7 @@
-//! Which shard of a [directory](super::log_dirs) owns a replica.
+//! Maps a replica to the shard of its [directory](super::log_dirs) that owns it.
 //!
-//! The owner depends only on the metadata and the directory's number of shards. A partition's slots never change, because its latest records are in its owner's
-//! journal.
+//! The owner depends only on the metadata and the directory's number of shards. A partition's slots never
+//! change, because its latest records are in its owner's journal.
 
 mod assign;
 
@@ -13,9 +13,11 @@ pub(super) use assign::SlotAssigner;
 /// A replica belongs to shard `slot mod shards`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slots {
-    /// Replicas that share a slot replicate from core to core. It also applies to replicas that are added later.
+    /// The default slot, also for replicas that are added later. Replicas that share a slot replicate from
+    /// core to core.
     pub shared: u32,
-    /// Brokers that have several directories, or on which the shared slot would have left the topic unbalanced.
+    /// Brokers that have several directories, or on which the shared slot would have left the topic
+    /// unbalanced.
     pub exceptions: Box<[(BrokerId, u32)]>,
 }
 
@@ -25,7 +27,8 @@ impl Slots {
     }
 }
 
-/// The shard that owns the partition in a directory with so many `shards`. Partitions from format version 1 have no slots.
+/// Returns the shard that owns the partition in a directory with `shards` shards. Partitions from format
+/// version 1 have no slots.
 #[inline]
 pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, shards: usize) -> usize {
     assert!(shards > 0, "a broker has at least one shard");

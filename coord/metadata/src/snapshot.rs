@@ -1,4 +1,4 @@
-//! An image as records: what the metadata log is replaced by when it has grown.
+//! Snapshots of the metadata image, which replace the metadata log when it has grown.
 
 use coord_base::types::BrokerId;
 use storage::data_dir::FormatVersion;
@@ -7,8 +7,9 @@ use super::image::{MetadataImage, SecurityImage};
 use super::record::MetadataRecord;
 
 impl MetadataImage {
-    /// The records from which an empty image becomes equal to this one, ending with [`MetadataRecord::SnapshotEnd`]. Each may be
-    /// stored as an entry of its own, as long as they are replaced together. Deletions are included from format version 3 on.
+    /// Returns the records that rebuild this image from an empty one, ending with
+    /// [`MetadataRecord::SnapshotEnd`]. Each may be stored as a separate entry, as long as they are replaced
+    /// together. Deletions are included from format version 3 on.
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::with_capacity(self.topic_count() + 8);
         if !self.cluster_id().is_nil() {

@@ -42,7 +42,6 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// An empty table.
     pub fn new(instances_max: usize) -> Self {
         Admission { instances: BTreeMap::new(), instances_max, next_purge: MonotonicMs::default() }
     }

@@ -1,6 +1,6 @@
 //! Client metrics (KIP-714), without I/O.
 //!
-//! - `requested`: what all subscriptions together ask of one client;
+//! - `subscriptions`: the union of the subscriptions that match one client;
 //! - `admission`: whether a client instance may push now.
 
 mod admission;

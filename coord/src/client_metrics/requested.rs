@@ -1,4 +1,5 @@
-//! What the cluster's subscriptions ask of one client. It is a function of the metadata and the client, so all shards and nodes agree.
+//! The metrics that the cluster's subscriptions request from one client. They depend only on the metadata and
+//! the client, so all shards and nodes agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use crate::config::subscription::{ClientInstance, DEFAULT_INTERVAL_MS, Subscript
 use crate::metadata::MetadataImage;
 
 const ALL_METRICS: &str = "*";
-/// An instance is forgotten after this many intervals without a push.
+/// An instance expires after this many intervals without a push.
 const RETENTION_INTERVALS: i64 = 3;
 
 /// The union of the subscriptions that match a client.
@@ -23,18 +24,17 @@ pub struct Requested {
 }
 
 impl Requested {
-    /// Whether the metric of this name is requested.
     pub fn includes(&self, name: &str) -> bool {
         self.prefixes.iter().any(|prefix| prefix == ALL_METRICS || name.starts_with(prefix))
     }
 
-    /// How long a push is remembered.
+    /// How long a push is retained.
     pub fn retention_ms(&self) -> i64 {
         RETENTION_INTERVALS * i64::from(self.interval_ms)
     }
 }
 
-/// The compiled subscriptions. They are brought up to date when a client asks, so they cost nothing otherwise.
+/// The compiled subscriptions. They are refreshed lazily on client requests, so they cost nothing otherwise.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     configs: Vec<BTreeMap<String, String>>,
@@ -42,12 +42,12 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// What the subscriptions in `image` ask of `client`.
+    /// Returns the metrics that the subscriptions in `image` request from `client`.
     pub fn requested_of(&mut self, image: &MetadataImage, client: &ClientInstance<'_>) -> Requested {
         let current = || image.subscriptions().map(|(_, configs)| configs);
         if current().ne(&self.configs) {
             self.configs = current().cloned().collect();
-            // Only a later release can have stored one that does not parse.
+            // A subscription that does not parse can only come from a later release.
             self.compiled = current().filter_map(|configs| Subscription::parse(configs).ok()).collect();
         }
         let matching: Vec<_> =
@@ -56,7 +56,7 @@ impl Subscriptions {
             matching.iter().map(|subscription| subscription.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
         let union: BTreeSet<String> =
             matching.iter().flat_map(|subscription| &subscription.prefixes).cloned().collect();
-        // franz-go takes `*` for an ordinary prefix.
+        // franz-go treats `*` as an ordinary prefix.
         let all = if client.software_name == "kgo" { "" } else { ALL_METRICS };
         let prefixes = if union.contains(ALL_METRICS) { vec![all.to_owned()] } else { Vec::from_iter(union) };
         let hashed = format!("{},{interval_ms},{}", client.id, prefixes.join(","));

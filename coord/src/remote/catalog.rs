@@ -1,9 +1,10 @@
 //! Stores manifests, and fences their writers.
 //!
-//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again, which also fences its own
-//! commands that are still in flight.
+//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again,
+//! which also fences its own commands that are still in flight.
 //!
-//! The catalog is an index of the bucket. It can be damaged or rolled back, so what it lacks is unknown, not deleted.
+//! The catalog is an index of the bucket. It can be damaged or rolled back, so a missing entry means unknown,
+//! not deleted.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,16 +21,16 @@ use crate::planted::{Planted, PlantedBug};
 /// The manifest after a command.
 pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
 
-/// What the catalog has of one partition of a topic, its clones and its restored copies.
+/// The catalog entries for one partition of a topic, its clones and its restored copies.
 #[derive(Debug, Clone, Default)]
 pub struct Family {
-    /// Those that are not removed.
+    /// The manifests that have not been removed.
     pub manifests: BTreeMap<TopicIdPartition, Manifest>,
-    /// What awaits deletion.
+    /// Objects that await deletion.
     pub garbage: BTreeMap<GarbageKey, Garbage>,
 }
 
-/// See the module.
+/// The coordinator of one partition of `__remote_logs`.
 #[derive(Debug, Default)]
 pub struct Catalog {
     manifests: BTreeMap<TopicIdPartition, Manifest>,
@@ -38,22 +39,20 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// An empty one.
     pub fn new(planted: Planted) -> Self {
         Catalog { planted, ..Catalog::default() }
     }
 
-    /// All manifests.
     pub fn manifests(&self) -> &BTreeMap<TopicIdPartition, Manifest> {
         &self.manifests
     }
 
-    /// What awaits deletion.
+    /// Objects that await deletion.
     pub fn garbage(&self) -> &BTreeMap<GarbageKey, Garbage> {
         &self.garbage
     }
 
-    /// Decides on a command about a partition.
+    /// Handles a command for a partition.
     pub fn command(&self, id: TopicIdPartition, command: Command, token: ReplyToken) -> OutputOf<Self> {
         let current = self.manifests.get(&id);
         let garbage = |old: &Manifest, objects: Vec<ObjectId>, generations: Vec<u64>| {
@@ -105,7 +104,8 @@ impl Catalog {
         Output { records, ..Output::reply(token, Ok(next)) }
     }
 
-    /// Fences the source's writer, so that a sweep can find every shared object once nothing refers to it.
+    /// Copies a manifest to `target`. Also fences the source's writer, so that a sweep can find every shared
+    /// object once nothing refers to it.
     fn copy(
         &self,
         id: TopicIdPartition,
@@ -147,7 +147,8 @@ impl Catalog {
         }
     }
 
-    /// Drops the manifest of a clone or topic restore that has failed. It has only borrowed the objects of its ancestors.
+    /// Drops the manifest of a clone or topic restore that has failed. It has only borrowed the objects of
+    /// its ancestors.
     pub fn abandon(&self, id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
         let unopened =
             self.manifests.get(&id).filter(|known| known.leader_epoch == storage::LeaderEpoch::UNKNOWN);
@@ -159,18 +160,19 @@ impl Catalog {
         Output { records: records.collect(), ..Output::reply(token, Ok(None)) }
     }
 
-    /// The objects of `key` are deleted.
+    /// Records that the objects of `key` have been deleted.
     pub fn collected(key: GarbageKey, token: ReplyToken) -> OutputOf<Self> {
         Output { records: vec![CatalogRecord::Garbage(key, None)], ..Output::reply(token, Ok(None)) }
     }
 
-    /// Changes nothing, but only the current leader can commit it.
+    /// Writes a no-op record, which only the current leader can commit.
     pub fn barrier(id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
         Self::collected(GarbageKey { id, generation: 0, revision: 0 }, token)
     }
 }
 
-/// The manifest of a clone or restore may be of a later tiering epoch than the configs that were copied with it.
+/// The manifest of a clone or restore may be of a later tiering epoch than the configs that were copied with
+/// it.
 fn may_open(new: &Manifest, old: &Manifest) -> bool {
     old.leader_epoch == storage::LeaderEpoch::UNKNOWN
         || new.leader_epoch >= old.leader_epoch && new.tiering_epoch >= old.tiering_epoch

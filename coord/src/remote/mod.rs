@@ -2,7 +2,7 @@
 //!
 //! - `catalog`: the coordinator of one partition of `__remote_logs`;
 //! - `record`: its commands and records;
-//! - `step`: what the active controller asks of the brokers for restore points, restores and clones.
+//! - `step`: the active controller's requests to the brokers for restore points, restores and clones.
 
 mod catalog;
 mod record;

@@ -1,4 +1,5 @@
-//! The commands of the catalog, and the records of `__remote_logs`, in the encoding of [`storage::remote::codec`].
+//! The commands of the catalog, and the records of `__remote_logs`, in the encoding of
+//! [`storage::remote::codec`].
 //!
 //! | key | value |
 //! |---|---|
@@ -13,12 +14,13 @@ use storage::{TopicIdPartition, wire_struct};
 
 use crate::coordinator::CoordinatorRecord;
 
-/// What a replica asks about its partition. The reply is the manifest afterwards.
+/// A replica's request about its partition. The reply is the resulting manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Changes nothing.
+    /// Reads the manifest.
     Describe,
-    /// Makes the leader of this manifest's epoch the writer. The rest of it is used if the partition has none.
+    /// Makes the leader of this manifest's epoch the writer. The other fields are used if the partition has
+    /// no manifest, or one of a lower tiering epoch.
     Open(Manifest),
     /// Stores the next revision, which no longer refers to these objects.
     Update(Manifest, Vec<ObjectId>),
@@ -28,7 +30,8 @@ pub enum Command {
     Clone(uuid::Uuid, u64),
     /// Stores this manifest from a restore point, unless the partition has one.
     Import(Manifest),
-    /// Deletes the unreferenced objects of this generation, which the cluster of a restore point had yet to delete.
+    /// Deletes the unreferenced objects of this generation, which the cluster of a restore point had yet to
+    /// delete.
     Discard(u64),
 }
 storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
@@ -37,14 +40,13 @@ impl Document for Command {
     const MAGIC: [u8; 4] = *b"CMND";
 }
 
-/// The change of a manifest that has left some garbage.
+/// Identifies the manifest change that produced the garbage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GarbageKey {
-    /// The partition.
     pub id: TopicIdPartition,
     /// The manifest's generation.
     pub generation: u64,
-    /// Its revision before the change.
+    /// The manifest's revision before the change.
     pub revision: u64,
 }
 wire_struct!(GarbageKey: id, generation, revision);
@@ -52,9 +54,9 @@ wire_struct!(GarbageKey: id, generation, revision);
 /// Objects that await deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Garbage {
-    /// Those that the manifest has dropped. Its relatives may still refer to them.
+    /// Objects that the manifest has dropped. Other manifests of its family may still refer to them.
     pub objects: Vec<ObjectId>,
-    /// Those of a manifest that was removed.
+    /// The generations of a removed manifest.
     pub generations: Vec<u64>,
 }
 wire_struct!(Garbage: objects, generations);

@@ -1,20 +1,21 @@
-//! What the active controller asks of every shard of the brokers, and their merged reports.
+//! The requests that the active controller sends to every shard of the brokers, and their merged reports.
 
 use storage::remote::PackId;
 use storage::remote::codec::Document;
 use storage::{LeaderEpoch, ProducerId, TopicIdPartition, wire_enum, wire_struct};
 use uuid::Uuid;
 
-/// Comes with a random token that names its round or clone. A step whose report [is busy](Report::is_busy) is repeated.
+/// A request to all shards, sent with a random token that identifies its round or clone. A step whose report
+/// [is busy](Report::is_busy) is retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Begins a round, and reports the broker's settings.
     Prepare,
-    /// Transaction coordinators send nothing for at most so many milliseconds.
+    /// Transaction coordinators hold back responses and markers for at most this many milliseconds.
     Pause(u32),
-    /// Cuts the logs of groups and znodes.
+    /// Fixes the end offsets (the *cuts*) that the restore point includes of the group and znode logs.
     CutInternal,
-    /// Cuts those of other topics.
+    /// Fixes the cuts of the other topics.
     CutData,
     /// Ends the pause, and fails if it has expired.
     Resume,
@@ -26,7 +27,7 @@ pub enum Step {
     Fill(i64),
     /// Uploads the stable records of this topic.
     Flush(Uuid),
-    /// Aborts the open transactions that have written to this partition, which has lost its end.
+    /// Aborts the open transactions that have written to this partition, which has lost the tail of its log.
     AbortTransactions(TopicIdPartition),
 }
 wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic), 9 AbortTransactions(id));
@@ -35,30 +36,27 @@ impl Document for Step {
     const MAGIC: [u8; 4] = *b"STEP";
 }
 
-/// See [`Step::Pack`].
+/// The parameters of [`Step::Pack`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackOrder {
     /// See [`Backup`](crate::metadata::Backup).
     pub backup: u64,
-    /// See there.
+    /// See `Backup`.
     pub owner: u64,
-    /// That of the point.
+    /// The sequence number of the restore point.
     pub sequence: u64,
-    /// That of the point's snapshot.
+    /// The offset of the restore point's metadata snapshot.
     pub metadata_offset: i64,
     /// No earlier pack may be used: the owner has no points, or a pack is damaged.
     pub starts_over: bool,
 }
 wire_struct!(PackOrder: backup, owner, sequence, metadata_offset, starts_over);
 
-/// A partition as its leader sees it.
+/// A partition as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leadership {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Its leader epoch.
     pub epoch: LeaderEpoch,
-    /// Whether it is tiered.
     pub is_tiered: bool,
 }
 wire_struct!(Leadership: id, epoch, is_tiered);
@@ -66,27 +64,27 @@ wire_struct!(Leadership: id, epoch, is_tiered);
 /// The outcome of a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// It is still in progress.
+    /// The step is still in progress.
     pub is_busy: bool,
-    /// Why it has failed on some shard.
+    /// The error of a shard on which the step failed.
     pub error: Option<String>,
-    /// The logs for which it is done.
+    /// The logs for which the step is complete.
     pub logs: Vec<Leadership>,
     /// See [`Point::committing`](storage::remote::Point::committing).
     pub committing: Vec<ProducerId>,
-    /// The packs that have the logs.
+    /// The packs that contain the logs.
     pub packs: Vec<PackId>,
     /// See [`Point::discarded`](storage::remote::Point::discarded).
     pub discarded: Vec<storage::remote::Discarded>,
-    /// Whether clients have stored znodes. Only the shard with the tree knows.
+    /// Whether clients have stored znodes. Set only by the shard that hosts the tree.
     pub has_znodes: Option<bool>,
     /// See [`Point::topic_defaults`](storage::remote::Point::topic_defaults).
     pub topic_defaults: Vec<String>,
-    /// Something that was encrypted with the broker's key, if it has one.
+    /// A sample encrypted with the broker's key, if it has one.
     pub key_sample: Option<bytes::Bytes>,
     /// Bytes that a restore has written.
     pub done_bytes: u64,
-    /// Bytes that it writes in all.
+    /// Bytes that the restore writes in total.
     pub total_bytes: u64,
 }
 wire_struct!(Report: is_busy, error, logs, committing, packs, discarded, has_znodes, topic_defaults, key_sample, done_bytes, total_bytes);
@@ -96,17 +94,15 @@ impl Document for Report {
 }
 
 impl Report {
-    /// Of a step in progress.
+    /// The report of a step in progress.
     pub fn busy() -> Self {
         Report { is_busy: true, ..Report::default() }
     }
 
-    /// Of one that has failed.
     pub fn failed(error: impl ToString) -> Self {
         Report { error: Some(error.to_string()), ..Report::default() }
     }
 
-    /// Both in one.
     pub fn merge(mut self, other: Report) -> Self {
         self.is_busy |= other.is_busy;
         self.error = self.error.or(other.error);

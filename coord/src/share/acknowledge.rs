@@ -8,21 +8,21 @@ use storage::MonotonicMs;
 use super::window::{Event, HolderId, SharePartition, Slot};
 use crate::group::share::state::Cause;
 
-/// More runs than a window can have.
+/// The limit on parsed runs, which exceeds the number that a window can have.
 const RUNS_MAX: usize = 1 << 15;
 
-/// What a consumer says about a record, numbered as in requests.
+/// The type of an acknowledgement, numbered as on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckType {
     /// The offset has no record.
     Gap,
-    /// Processed.
+    /// The record was processed.
     Accept,
-    /// To be delivered again.
+    /// The record should be redelivered.
     Release,
-    /// Not to be delivered again.
+    /// The record must not be redelivered.
     Reject,
-    /// Still in progress (KIP-1222).
+    /// Processing is still in progress, so the lock is extended (KIP-1222).
     Renew,
 }
 
@@ -57,12 +57,12 @@ impl Acknowledgements {
         Some(Acknowledgements(runs))
     }
 
-    /// The number of runs of one type.
+    /// The number of runs, each of which has a single type.
     pub fn run_count(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether they change nothing that is stored.
+    /// Whether all are renewals, which change no stored state.
     pub fn only_renew(&self) -> bool {
         self.0.iter().all(|(_, kind)| *kind == AckType::Renew)
     }
@@ -72,7 +72,8 @@ impl SharePartition {
     /// Applies acknowledgements. Offsets below the start offset are ignored.
     ///
     /// # Errors
-    /// INVALID_RECORD_STATE if the session does not hold one of the records; INVALID_REQUEST if one was never delivered.
+    /// INVALID_RECORD_STATE if the session does not hold one of the records; INVALID_REQUEST if one was never
+    /// delivered.
     pub fn acknowledge(
         &mut self,
         by: HolderId,

@@ -1,4 +1,5 @@
-//! Which records a fetch acquires. The caller reads where [`SharePartition::wanted`] says, and offers each batch.
+//! Selects the records that a fetch acquires. The caller reads the range that
+//! [`SharePartition::next_acquirable`] returns, and offers each batch.
 
 use std::ops::Range;
 
@@ -12,46 +13,46 @@ use crate::group::share::state::Cause;
 const OVERSHOOT_MAX: i64 = 4_096;
 /// The delivery delay follows the wall clock, which may jump, so it is checked again after this time.
 const DELAY_CHECK_MS: i64 = 10_000;
-/// How often a batch is checked that has expired only by an unproven wall clock.
+/// The interval for rechecking a batch that has expired only according to an unproven wall clock.
 const EXPIRY_CHECK_MS: i64 = 500;
-/// The proven clock is updated periodically. Waiting for that would stall a queue whose backlog is as old as its TTL.
+/// The proven clock is updated periodically. Waiting for that would stall a queue whose backlog is as old as
+/// its TTL.
 const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
 
-/// What one fetch may still acquire.
+/// The remaining acquisition limits of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demand {
-    /// Its session.
+    /// The fetch's share session.
     pub holder: HolderId,
-    /// The number of records.
+    /// The number of records that the fetch may still acquire.
     pub records: i64,
-    /// Whether that number is a strict limit, and not rounded up to the end of a batch (KIP-1206).
+    /// Whether `records` is a strict limit, and not rounded up to the end of a batch (KIP-1206).
     pub is_strict: bool,
     /// A range of this length is not extended by the next batch.
     pub batch_size: i64,
-    /// Whether it has acquired nothing so far.
+    /// Whether the fetch has acquired nothing so far.
     pub is_first: bool,
 }
 
 /// A batch of deliverable records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// Its offsets.
     pub offsets: Range<i64>,
-    /// Its largest timestamp; negative if it has none.
+    /// The batch's largest timestamp; negative if it has none.
     pub timestamp_ms: i64,
 }
 
 /// Records that a fetch has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acquired {
-    /// Their offsets.
     pub offsets: Range<i64>,
-    /// Their deliveries, including this one.
+    /// The delivery count, including this delivery.
     pub deliveries: i16,
 }
 
 impl SharePartition {
-    /// How many records above the window may be acquired. Only unfinished ones count, so a slow record does not stall the partition.
+    /// How many records above the window may be acquired. Only unfinished ones count, so a slow record does
+    /// not stall the partition.
     fn room(&self) -> i64 {
         if self.delayed_until.is_some() { 0 } else { self.config.max_unfinished - self.unfinished }
     }
@@ -104,7 +105,8 @@ impl SharePartition {
         let is_expired = self.config.ttl_ms > 0
             && batch.timestamp_ms >= 0
             && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
-        // After a long outage or a jump of the clock, neither delivering nor dropping the batch is known to be right.
+        // After a long outage or a jump of the clock, neither delivering nor dropping the batch is known to
+        // be right.
         if is_expired && now.wall.0 - now.proven.0 > PROVEN_CLOCK_LAG_MS {
             self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
             return false;
@@ -161,8 +163,9 @@ impl SharePartition {
         }
     }
 
-    /// How many records of a run the fetch takes. Records that keep failing go out in ever smaller groups, and alone on their last delivery, so that a
-    /// poison record does not use up the deliveries of its neighbors.
+    /// How many records of a run the fetch takes. Records that keep failing go out in ever smaller groups,
+    /// and alone on their last delivery, so that a poison record does not use up the deliveries of its
+    /// neighbors.
     fn take(&self, length: i64, deliveries: i16, demand: &mut Demand) -> i64 {
         let limit = self.config.delivery_limit;
         let halvings = deliveries - (limit - limit / 2).max(2) + 1;

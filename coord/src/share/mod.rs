@@ -2,10 +2,11 @@
 //!
 //! - `window`: the state of each record, its timers, and the changes that have yet to be stored;
 //! - `acquire`: which records a fetch gets;
-//! - `acknowledge`: what consumers say about them.
+//! - `acknowledge`: the acknowledgements of consumers.
 //!
-//! Changes apply in memory at once and are stored by numbered writes. An acknowledgement is confirmed, a record redelivered and a dead letter written
-//! only after the write with that change is durable. A failed write is repeated, not rolled back.
+//! Changes apply in memory immediately and are stored by numbered writes. An acknowledgement is confirmed, a
+//! record redelivered and a dead letter written only after the write with that change is durable. A failed
+//! write is retried, not rolled back.
 
 mod acknowledge;
 mod acquire;

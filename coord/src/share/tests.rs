@@ -1,3 +1,4 @@
+//! Tests of a share partition with a simulated log, state store and clock.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -16,7 +17,7 @@ use crate::group::share::state::{Cause, Progress, ShareState};
 const LOG_END: i64 = 100;
 const NOT_HELD: Result<(), ErrorCode> = Err(ErrorCode::INVALID_RECORD_STATE);
 
-/// A log with batches of ten records, whose timestamps are their base offsets.
+/// The leader of a log with batches of ten records, whose timestamps are their base offsets.
 struct Leader {
     partition: SharePartition,
     stored: Ranges<Progress>,

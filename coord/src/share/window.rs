@@ -28,7 +28,7 @@ pub(super) enum Slot {
         holder: HolderId,
         until: MonotonicMs,
     },
-    /// Its dead letter is due once `write` is durable.
+    /// The record's dead letter is due once `write` is durable.
     Archiving {
         deliveries: i16,
         cause: Cause,
@@ -43,7 +43,7 @@ impl Default for Slot {
     }
 }
 
-/// What happens to records, for metrics.
+/// A state transition of records, counted for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// Acquired by a fetch.
@@ -56,7 +56,7 @@ pub enum Event {
     Rejected,
     /// The lock has expired.
     TimedOut,
-    /// Out of deliveries.
+    /// The delivery limit is reached.
     Exhausted,
     /// Older than the TTL.
     Expired,
@@ -65,7 +65,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// Their labels, in the order of the variants.
+    /// The metric labels, in the order of the variants.
     pub const NAMES: [&str; 8] =
         ["delivered", "accepted", "released", "rejected", "timed_out", "exhausted", "expired", "deleted"];
 }
@@ -78,7 +78,7 @@ pub struct SharePartition {
     pub(super) unfinished: i64,
     /// No record from this offset on is due before this time.
     pub(super) delayed_until: Option<(i64, MonotonicMs)>,
-    /// What the next write has to store.
+    /// The changes for the next write.
     changes: Option<Ranges<Progress>>,
     next_write: u64,
     durable_write: u64,
@@ -116,7 +116,6 @@ impl SharePartition {
         partition
     }
 
-    /// The configs in force.
     pub fn config(&self) -> &ShareConfig {
         &self.config
     }
@@ -156,7 +155,8 @@ impl SharePartition {
         self.events[event as usize] += (range.end - range.start) as u64;
     }
 
-    /// The only change of a record's state. `range` is unfinished, and begins within the window or at its end.
+    /// Performs every state transition of records. `range` must be unfinished, and begin within the window or
+    /// at its end.
     pub(super) fn set(&mut self, range: Range<i64>, slot: Slot) {
         let progress = match slot {
             Slot::Available { .. } | Slot::Acquired { .. } => None,
@@ -191,6 +191,7 @@ impl SharePartition {
         self.set(range, Slot::Waiting { deliveries, write: self.next_write, until });
     }
 
+    /// Stops delivering the records. They become dead letters if a dead letter topic is configured.
     pub(super) fn give_up(&mut self, range: Range<i64>, deliveries: i16, cause: Cause) {
         let event = match cause {
             Cause::Rejected => Event::Rejected,
@@ -202,7 +203,8 @@ impl SharePartition {
         self.set(range, if self.config.dead_letter_topic.is_some() { archiving } else { Slot::Finished });
     }
 
-    /// Releases the records of a session that has ended. The delivery counts, or a record that crashes its consumer would loop forever.
+    /// Releases the records of a session that has ended. The delivery is counted, or else a record that
+    /// crashes its consumer would be redelivered forever.
     pub fn release_all(&mut self, ended: HolderId, now: MonotonicMs) {
         for (range, slot) in
             self.select(0..i64::MAX, |slot| matches!(slot, Slot::Acquired { holder, .. } if holder == ended))
@@ -252,7 +254,7 @@ impl SharePartition {
         })
     }
 
-    /// The dead letters of a range of [`dead_letters`](Self::dead_letters) are durable.
+    /// Finishes a range from [`dead_letters`](Self::dead_letters) once its dead letters are durable.
     pub fn archive(&mut self, range: Range<i64>) {
         self.set(range, Slot::Finished);
     }
@@ -261,7 +263,8 @@ impl SharePartition {
         self.changes.get_or_insert_with(|| Ranges::new(self.slots.start()))
     }
 
-    /// Causes a write even without changes, which shows whether the state is still this leader's. Returns its number.
+    /// Forces a write even without changes, to verify that this leader still owns the state. Returns the
+    /// write's number.
     pub fn force_write(&mut self) -> u64 {
         self.changes();
         self.next_write
@@ -285,12 +288,12 @@ impl SharePartition {
         Some(changes)
     }
 
-    /// The write is durable.
+    /// Marks the write in flight as durable.
     pub fn write_succeeded(&mut self) {
         self.durable_write = self.next_write - 1;
     }
 
-    /// The write may be lost, so the next one repeats its changes.
+    /// Requeues the changes of a write that may be lost, so that the next write includes them.
     pub fn write_failed(&mut self, changes: &Ranges<Progress>) {
         self.changes().merge(changes);
     }

@@ -1,4 +1,4 @@
-//! What goes into the transaction coordinator and what comes out of it.
+//! The requests, replies and markers of the transaction coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,47 +7,42 @@ use protocol::ErrorCode;
 use super::record::TransactionRecord;
 use super::state::Producer;
 
-/// What a transaction coordinator wants done.
+/// The records to append, and the replies and markers to send.
 pub type Output = crate::coordinator::Output<TransactionRecord, Answer, Marker>;
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
-/// What is asked of one transactional id.
+/// A request for one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A producer begins (InitProducerId).
+    /// Initializes a producer (InitProducerId).
     Init {
-        /// After so long its transactions are aborted.
+        /// The transaction timeout.
         timeout_ms: i32,
-        /// What the producer was before, if it wants to go on (KIP-360).
+        /// The producer's current id and epoch, if it is resuming (KIP-360).
         expected: Option<Producer>,
-        /// A producer id that nobody has, if one was fetched.
+        /// An unused producer id, if one was allocated.
         spare_producer_id: Option<i64>,
     },
-    /// Partitions become part of the transaction, which begins with the first (AddPartitionsToTxn, AddOffsetsToTxn; with KIP-890 the partition's leader asks).
+    /// Adds partitions to the transaction, starting it if necessary (AddPartitionsToTxn, AddOffsetsToTxn).
+    /// With KIP-890, the partition leader sends it.
     Add {
-        /// Who says so.
         producer: Producer,
-        /// Which.
         partitions: Partitions,
-        /// The protocol's version (KIP-890): 2 if each transaction has its own epoch.
+        /// The transaction version (KIP-890): 2 if each transaction has its own epoch.
         version: i16,
     },
-    /// Whether partitions are part of the transaction: changes nothing.
+    /// Checks that the partitions are part of the transaction, without changing it.
     Verify {
-        /// Who says so.
         producer: Producer,
-        /// Which.
         partitions: Partitions,
     },
-    /// The transaction ends (EndTxn).
+    /// Commits or aborts the transaction (EndTxn).
     End {
-        /// Who says so.
         producer: Producer,
-        /// Whether it is committed.
         is_commit: bool,
-        /// The protocol's version (KIP-890): 2 if each transaction has its own epoch.
+        /// The transaction version (KIP-890): 2 if each transaction has its own epoch.
         version: i16,
         /// As for [`Request::Init`].
         spare_producer_id: Option<i64>,
@@ -55,7 +50,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The same request with a producer id that nobody has, for who was told that it takes one.
+    /// Adds an unused producer id, for the retry after `NeedsProducerId`.
     pub fn with_producer_id(mut self, producer_id: i64) -> Self {
         if let Request::Init { spare_producer_id, .. } | Request::End { spare_producer_id, .. } = &mut self {
             *spare_producer_id = Some(producer_id);
@@ -64,29 +59,25 @@ impl Request {
     }
 }
 
-/// What the coordinator says to a request.
+/// The coordinator's reply to a `Request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// Done. What the producer is from now on.
+    /// Success, with the producer id and epoch to use from now on.
     Done(Producer),
-    /// Not done.
     Refused(ErrorCode),
-    /// It takes a new producer id: the request is to be made again with one.
+    /// The request must be retried with an unused producer id.
     WantsProducerId,
 }
 
-/// How a transaction has ended, for the leaders of its partitions: to be written there, and to be answered by
-/// [`TransactionCoordinator::marked`](super::TransactionCoordinator::marked).
+/// A commit or abort marker for the partition leaders to write. The shell reports completion with
+/// [`TransactionCoordinator::on_markers_written`](super::TransactionCoordinator::on_markers_written).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose.
     pub transactional_id: String,
-    /// The producer whose transaction it ends. With version 2 the epoch is above that of its batches.
+    /// The producer of the transaction. With version 2, the epoch is above that of its batches.
     pub producer: Producer,
-    /// Whether it was committed.
     pub is_commit: bool,
-    /// The protocol's version that it ended by.
+    /// The transaction version (KIP-890) with which the transaction ended.
     pub version: i16,
-    /// Where.
     pub partitions: Partitions,
 }

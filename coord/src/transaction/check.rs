@@ -1,4 +1,5 @@
-//! Invariants of a coordinator, asserted in debug builds between decisions. Above all: whatever is unfinished has a timer or a marker that will finish it.
+//! Invariants of the coordinator, asserted in debug builds between decisions. Most importantly, all
+//! unfinished work has a timer or a marker that will finish it.
 
 use std::rc::Rc;
 

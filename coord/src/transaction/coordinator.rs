@@ -1,4 +1,5 @@
-//! The coordinator of one partition of `__transaction_state`: its ids, its replay, its timers, and requests that wait for the end of a transaction.
+//! The coordinator of one partition of `__transaction_state`: its ids, its replay, its timers, and requests
+//! that wait for the end of a transaction.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,32 +18,32 @@ use crate::planted::PlantedBug;
 use crate::security::Principal;
 use crate::timers::Timers;
 
-/// How long work that nobody waits for rests after its record could not be appended, in ms.
+/// The backoff before background work is retried after a rejected append.
 const REFUSED_REST_MS: i64 = 10_000;
-/// Ids that are forgotten at once.
+/// The maximum number of ids that expire in one batch.
 const AT_ONCE_MAX: usize = 1_000;
 
-/// What a deadline is for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// A transaction is open for too long.
+    /// The timeout of an open transaction.
     Timeout(Rc<str>),
-    /// Requests have waited for the end of a transaction for long enough.
+    /// Resumes or times out the requests that wait for a transaction to complete.
     Patience(Rc<str>),
-    /// All partitions know how a transaction has ended, and that could not be written down.
+    /// Completes a transaction without pending markers: it has no partitions, or its completion record was
+    /// rejected.
     Completion(Rc<str>),
-    /// Ids that nobody uses are looked for.
+    /// The scan for expired ids.
     Expiry,
 }
 
 /// One transactional id.
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// What survives.
+    /// The persistent state.
     pub transaction: Transaction,
-    /// Partitions that have yet to hear how the transaction has ended.
+    /// Partitions whose marker is not confirmed yet.
     pub unmarked: Partitions,
-    /// Requests that wait until it is complete, with the time until which they do.
+    /// Requests that wait for the transaction to complete, with their deadlines.
     pub waiting: Vec<(ReplyToken, Request, MonotonicMs)>,
     /// Whether a partition has seen a later epoch of the producer than the markers have.
     pub is_superseded: bool,
@@ -50,7 +51,7 @@ pub(super) struct Entry {
 
 /// All transactional ids of one partition of `__transaction_state`.
 ///
-/// State that must survive changes in [`Coordinator::replay`] only; see [`crate::coordinator`].
+/// Persistent state changes only in [`Coordinator::replay`]; see [`crate::coordinator`].
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     pub(super) config: Rc<TransactionConfig>,
@@ -61,7 +62,7 @@ pub struct TransactionCoordinator {
     pub(super) now: Now,
     /// The sender of the current request, if known.
     pub(super) principal: Option<Principal>,
-    /// Whether the partition has been loaded; time-outs run from then on.
+    /// Whether the partition has been loaded. Timers start only then.
     is_loaded: bool,
 }
 
@@ -79,22 +80,20 @@ impl TransactionCoordinator {
         }
     }
 
-    /// What is known of an id.
     pub fn transaction(&self, transactional_id: &str) -> Option<&Transaction> {
         self.ids.get(transactional_id).map(|entry| &entry.transaction)
     }
 
-    /// How many ids there are.
+    /// The number of transactional ids.
     pub fn len(&self) -> usize {
         self.ids.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.ids.is_empty()
     }
 
-    /// Takes a request. Its answer may come with a later output.
+    /// Handles a request. The reply may be part of a later output.
     pub fn request(
         &mut self,
         transactional_id: &str,
@@ -111,7 +110,8 @@ impl TransactionCoordinator {
         self.serve(transactional_id, request, token, until_ms)
     }
 
-    /// As [`request`](Self::request), for a principal that may use its reserve if transactional ids have reached their memory limit.
+    /// As [`request`](Self::request), for a principal that may use its reserve if transactional ids have
+    /// reached their memory limit.
     pub fn request_as(
         &mut self,
         principal: Option<Principal>,
@@ -134,9 +134,9 @@ impl TransactionCoordinator {
         output
     }
 
-    /// Answers a request, or lets it wait while a transaction ends.
+    /// Handles a request, or queues it while a transaction is completing.
     fn serve(&mut self, id: &str, request: Request, token: ReplyToken, until_ms: MonotonicMs) -> Output {
-        // What changes nothing need not wait.
+        // Verification is read-only, so it need not wait.
         if let Request::Verify { producer, partitions } = &request {
             return Output::reply(token, self.verify(id, *producer, partitions));
         }
@@ -156,7 +156,7 @@ impl TransactionCoordinator {
             Request::End { producer, is_commit, version, spare_producer_id } => {
                 self.end(id, producer, is_commit, version, spare_producer_id, token)
             }
-            Request::Verify { .. } => unreachable!("answered above"),
+            Request::Verify { .. } => unreachable!("handled above"),
         }
     }
 
@@ -178,7 +178,8 @@ impl TransactionCoordinator {
         Output::default()
     }
 
-    /// Serves those who have waited for the end of a transaction. The record that completes it comes before theirs.
+    /// Handles the requests that waited for a transaction to complete. The completion record precedes their
+    /// records.
     pub(super) fn serve_waiting(&mut self, id: &str) -> Output {
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
         let mut waiting = std::mem::take(&mut entry.waiting).into_iter();
@@ -188,7 +189,7 @@ impl TransactionCoordinator {
         {
             output.extend(self.serve(id, request, token, until_ms));
         }
-        // What comes next depends on that record being replayed, and is looked at right after that.
+        // The remaining waiters depend on the new record, so they resume right after it is replayed.
         if waiting.len() > 0 {
             self.timers.schedule(Timer::Patience(Rc::from(id)), self.now.monotonic);
             self.ids.get_mut(id).expect("looked up above").waiting.extend(waiting);
@@ -196,7 +197,8 @@ impl TransactionCoordinator {
         output
     }
 
-    /// Those whose patience is over are told to come again.
+    /// Resumes the waiters if the transaction is complete. Otherwise fails the expired ones with the
+    /// retriable CONCURRENT_TRANSACTIONS.
     fn patience_over(&mut self, id: &Rc<str>) -> Output {
         let now_ms = self.now.monotonic;
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
@@ -216,13 +218,13 @@ impl TransactionCoordinator {
         Output { replies: replies.collect(), ..Output::default() }
     }
 
-    /// The record that gives an id this state.
+    /// Returns the record that stores `transaction` as the state of `id`.
     pub(super) fn changed(&self, id: &str, transaction: Transaction) -> TransactionRecord {
         let transaction = Transaction { updated_ms: self.now.wall, ..transaction };
         TransactionRecord { transactional_id: id.to_owned(), transaction: Some(transaction) }
     }
 
-    /// An open transaction has taken too long: it is aborted, and its producer needs a new epoch to continue.
+    /// Aborts an open transaction that has timed out. Its producer needs a new epoch to continue.
     fn time_out(&mut self, id: &str) -> Output {
         let Some(entry) = self.ids.get(id) else { return Output::default() };
         if entry.transaction.state != TransactionState::Ongoing {
@@ -234,7 +236,7 @@ impl TransactionCoordinator {
         self.fence(id, true)
     }
 
-    /// Forgets ids that were not used for long; those that are in a transaction stay.
+    /// Writes tombstones for idle ids, except those with an unfinished transaction.
     fn expire(&mut self) -> Output {
         let oldest_ms = self.now.proven.0 - self.config.transactional_id_expiration_ms;
         let is_idle = |entry: &&Entry| {
@@ -254,11 +256,11 @@ impl TransactionCoordinator {
     }
 
     fn advance_clock(&mut self, now: Now) {
-        debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
+        debug_assert!(now.monotonic >= self.now.monotonic, "the monotonic clock never goes back");
         self.now = now;
     }
 
-    /// Starts the time-out of an open transaction. After loading it has had a part of its time already.
+    /// Schedules the timeout of an open transaction. Time that elapsed before loading counts towards it.
     fn start_timeout(&mut self, id: &Rc<str>) {
         let transaction = &self.ids[id].transaction;
         let open_for_ms =
@@ -303,7 +305,7 @@ impl Coordinator for TransactionCoordinator {
             self.timers.schedule(Timer::Completion(Rc::clone(&id)), self.now.monotonic);
         }
         match transaction.state {
-            // Partitions that come later do not give it more time.
+            // Adding partitions does not extend the timeout.
             TransactionState::Ongoing
                 if self.timers.deadline_ms(&Timer::Timeout(Rc::clone(&id))).is_none() =>
             {
@@ -323,7 +325,7 @@ impl Coordinator for TransactionCoordinator {
             if self.ids[&id].transaction.state == TransactionState::Ongoing {
                 self.start_timeout(&id);
             }
-            // Nobody knows which partitions have heard of it.
+            // Marker progress is not persisted, so resend to all partitions.
             if !self.config.planted.has(PlantedBug::PreparedNotResumed) {
                 output.messages.extend(self.marker(&id));
             }
@@ -356,7 +358,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn append_refused(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
         self.advance_clock(now);
-        // The messages are about what has not happened.
+        // Drop the markers, because their decision was not recorded.
         let replies = output.replies.into_iter().map(|(token, _)| (token, Answer::Refused(code)));
         let mut refused = Output { replies: replies.collect(), ..Output::default() };
         for record in &output.records {
@@ -370,7 +372,7 @@ impl Coordinator for TransactionCoordinator {
                 self.timers.schedule(Timer::Completion(id), rested_ms);
                 continue;
             }
-            // They wait for the end of a transaction that has not begun to end.
+            // The transaction was not prepared, so the completion that the waiters expect will not happen.
             let waiting = std::mem::take(&mut entry.waiting).into_iter();
             refused.replies.extend(waiting.map(|(token, ..)| (token, Answer::Refused(code))));
             let timeout = Timer::Timeout(Rc::clone(&id));

@@ -1,7 +1,8 @@
-//! A transaction ends, by its producer's word (EndTxn) or against it.
+//! Ends a transaction, on its producer's request (EndTxn) or by fencing the producer.
 //!
-//! With version 2 of the protocol each transaction has its own epoch: it ends with the next one, so that nothing that is late can be taken for part of the
-//! following transaction. A request whose epoch is one below the stored one is then a repetition, or comes from a producer that was fenced.
+//! With transaction version 2, ending a transaction bumps the epoch, so that late requests cannot be mistaken
+//! for part of the next transaction. A request whose epoch is one below the stored one is therefore a retry,
+//! or comes from a fenced producer.
 
 use protocol::ErrorCode;
 
@@ -38,13 +39,15 @@ impl TransactionCoordinator {
                 return self.end_with_next_epoch(id, producer, is_commit, version, spare_producer_id, token);
             }
             (Some(true), _, true) => Answer::Refused(ErrorCode::INVALID_TXN_STATE),
-            // The coordinator's abort has used the epoch that is reserved for markers: the producer continues under a new id.
+            // The coordinator's abort has used the epoch that is reserved for markers: the producer continues
+            // under a new id.
             (Some(false), TransactionState::CompleteAbort, false) if stored.producer.epoch > LAST_EPOCH => {
                 return self.end_with_next_epoch(id, producer, false, version, spare_producer_id, token);
             }
             (Some(false), TransactionState::CompleteCommit, true)
             | (Some(false), TransactionState::CompleteAbort, false) => Answer::Done(stored.producer),
-            // It was aborted behind the producer's back. Kafka's INVALID_TXN_STATE would end the application.
+            // The coordinator aborted the transaction. Kafka's INVALID_TXN_STATE would be fatal to the
+            // application.
             (Some(false), TransactionState::CompleteAbort, true) => {
                 Answer::Refused(ErrorCode::PRODUCER_FENCED)
             }
@@ -56,7 +59,8 @@ impl TransactionCoordinator {
         Output::reply(token, answer)
     }
 
-    /// Whether the producer is the one that is stored (true), or what it was one transaction ago (false).
+    /// Returns `Some(true)` for the stored producer, `Some(false)` for its id and epoch of one transaction
+    /// ago, and `None` otherwise.
     fn is_current(&self, stored: &Transaction, producer: Producer) -> Option<bool> {
         let last_of_former = producer.id == stored.previous_producer_id
             && producer.epoch >= LAST_EPOCH
@@ -71,7 +75,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Versions 0 and 1: the epoch stays.
+    /// EndTxn for transaction versions 0 and 1, which keep the epoch.
     fn end_with_same_epoch(
         &mut self,
         id: &str,
@@ -98,8 +102,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Version 2: the markers have the next epoch, which is then the producer's. Without a transaction nobody has to be told, but the producer counts on a new
-    /// epoch all the same.
+    /// EndTxn for transaction version 2: the markers carry the next epoch, which the producer then uses.
+    /// Without an open transaction there are no markers, but the producer still expects a new epoch.
     fn end_with_next_epoch(
         &mut self,
         id: &str,
@@ -121,11 +125,12 @@ impl TransactionCoordinator {
         output
     }
 
-    /// The id's state with the next epoch, and another producer id to follow if that was the last one; none if that takes a producer id that is not there.
+    /// Returns the id's state with the epoch bumped, and with a next producer id if the epochs are exhausted.
+    /// Returns `None` if a spare producer id is needed but missing.
     fn with_next_epoch(&self, id: &str, version: i16, spare_producer_id: Option<i64>) -> Option<Transaction> {
         let stored = self.transaction(id).expect("looked up by the caller");
         let next_producer_id = match stored.producer.epoch < LAST_EPOCH {
-            // The epoch after this one may be the last: it is given to the producer all the same.
+            // The bumped epoch is at most `LAST_EPOCH`, which the producer may still use.
             true => NO_PRODUCER_ID,
             false => spare_producer_id?,
         };
@@ -133,7 +138,8 @@ impl TransactionCoordinator {
         Some(Transaction { producer, next_producer_id, version, ..stored.clone() })
     }
 
-    /// Bumps the epoch of an open transaction and aborts it. `may_resume`: no other producer takes the id over, so this one may ask for a new epoch.
+    /// Bumps the epoch of an open transaction and aborts it. `may_resume` means that no other producer takes
+    /// over the id, so this one may request a new epoch.
     pub(super) fn fence(&mut self, id: &str, may_resume: bool) -> Output {
         let stored = self.transaction(id).expect("looked up by the caller");
         let producer = Producer { epoch: stored.producer.epoch.saturating_add(1), ..stored.producer };
@@ -142,7 +148,7 @@ impl TransactionCoordinator {
         self.prepare(id, transaction, false)
     }
 
-    /// Decides how a transaction ends, and has its partitions told.
+    /// Records the outcome of a transaction and emits its markers.
     pub(super) fn prepare(&self, id: &str, transaction: Transaction, is_commit: bool) -> Output {
         let state = if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         let transaction = Transaction { state, ..transaction };

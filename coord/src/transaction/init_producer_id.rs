@@ -1,4 +1,4 @@
-//! A producer begins under a transactional id (InitProducerId): whoever was there before it is fenced.
+//! InitProducerId for a transactional id, which fences the previous producer.
 
 use protocol::ErrorCode;
 use storage::clock::{MonotonicMs, WallClockMs};
@@ -27,7 +27,7 @@ impl TransactionCoordinator {
         }
         let fresh = spare_producer_id.map(|id| Producer { id, epoch: self.config.first_epoch });
         let Some((key, entry)) = self.ids.get_key_value(id) else {
-            // Without a producer id, the request is repeated with one, and must not be counted twice.
+            // A request without a producer id is retried with one, and must not be counted twice.
             if fresh.is_some()
                 && !self.memory.total.admits_id(id, self.principal.as_ref(), self.config.memory_max.ids)
             {
@@ -36,7 +36,8 @@ impl TransactionCoordinator {
             return self.begin(id, fresh, expected, timeout_ms, token);
         };
         let stored = &entry.transaction;
-        // The producer has missed the latest bump: the response was lost, or the coordinator aborted its transaction.
+        // The producer has missed the latest bump: the response was lost, or the coordinator aborted its
+        // transaction.
         let is_behind = expected.is_some_and(|expected| expected != stored.producer);
         if is_behind && expected != stored.last_producer() {
             return refused(ErrorCode::PRODUCER_FENCED);
@@ -53,7 +54,8 @@ impl TransactionCoordinator {
                 return Output::reply(token, Answer::Done(stored.producer));
             }
             _ if stored.producer.epoch > LAST_EPOCH => fresh,
-            // With version 2 a transaction may use the epoch of the markers before it. With older versions a repeated marker would end it.
+            // With version 2, a transaction may use the epoch of the preceding markers. With older versions,
+            // a duplicate marker would end it.
             _ if is_behind && stored.version >= EPOCH_PER_TRANSACTION => Some(stored.producer),
             _ if stored.producer.epoch == LAST_EPOCH => fresh,
             _ => Some(Producer { epoch: stored.producer.epoch + 1, ..stored.producer }),
@@ -61,7 +63,8 @@ impl TransactionCoordinator {
         self.begin(id, next, expected, timeout_ms, token)
     }
 
-    /// Gives the id to `producer`, which is none if that takes a new producer id and the request has none. `expected` may repeat the request.
+    /// Assigns the id to `producer`, which is `None` if a new producer id is needed and the request has none.
+    /// `expected` is stored so that a retry is recognized.
     fn begin(
         &self,
         id: &str,

@@ -1,4 +1,5 @@
-//! Bounds on what clients can make a coordinator keep: the size of one transaction, and the memory of all transactional ids of a shard.
+//! Limits on the state that clients can create: the size of one transaction, and the memory of all
+//! transactional ids of a shard.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,11 +8,11 @@ use super::api::Partitions;
 use crate::reserve::{Demand, Reserve};
 use crate::security::Principal;
 
-/// The longest transactional id: the key of its record is a string with a 16-bit length. Bytes.
+/// The maximum length of a transactional id: the key of its record is a string with a 16-bit length.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The most that the partitions of one transaction take in its record. With the longest id the record then fits the default `max.message.bytes` in every
-/// state, so a transaction that could be recorded can also be ended. Bytes.
+/// The maximum encoded size of one transaction's partitions. Even with the longest id, the record then fits
+/// the default `max.message.bytes` in every state, so a transaction that could be recorded can also be ended.
 pub const PARTITIONS_RECORD_BYTES_MAX: usize = 960 << 10;
 
 /// An upper bound on the encoded size of the partitions.
@@ -19,23 +20,24 @@ pub(super) fn record_bytes(partitions: &Partitions) -> usize {
     partitions.iter().map(|(topic, indexes)| topic.len() + 8 + 4 * indexes.len()).sum()
 }
 
-/// Estimated memory, in bytes. Ids and transactions are limited separately, so that known ids can run transactions when no new id is accepted.
+/// Estimated memory, in bytes. Ids and transactions are limited separately, so that known ids can run
+/// transactions when no new id is accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Of transactional ids.
+    /// Bytes used by transactional ids.
     pub ids: usize,
-    /// Of the partitions of unfinished transactions.
+    /// Bytes used by the partitions of unfinished transactions.
     pub partitions: usize,
 }
 
 impl Memory {
-    /// Of an id with these partitions, which are held twice while markers are written.
+    /// Estimates the memory of an id with these partitions, which are held twice while markers are written.
     pub(super) fn of(id: &str, partitions: &Partitions) -> Self {
         let topics = partitions.iter().map(|(topic, indexes)| 512 + topic.len() + 8 * indexes.len());
         Memory { ids: 512 + id.len(), partitions: 2 * topics.sum::<usize>() }
     }
 
-    /// With `after` in place of the part `before`.
+    /// Returns the total with `before` subtracted and `after` added.
     pub(super) fn replaced(self, before: Memory, after: Memory) -> Self {
         Memory {
             ids: self.ids + after.ids - before.ids,
@@ -57,7 +59,7 @@ impl MemoryUsage {
         self.used.get()
     }
 
-    /// Whether there is room for a new id within `limit` bytes, or in the principal's reserve.
+    /// Whether a new id fits within `limit` bytes, or in the principal's reserve.
     pub(super) fn admits_id(&self, id: &str, principal: Option<&Principal>, limit: usize) -> bool {
         let (bytes, used) = (Memory::of(id, &Partitions::new()).ids, self.get().ids);
         self.id_reserve.admits(
@@ -83,7 +85,7 @@ pub(super) struct MemoryShare {
 }
 
 impl MemoryShare {
-    /// Something that took `before` now takes `after`.
+    /// Accounts for an entry whose size changed from `before` to `after`.
     pub fn replace(&mut self, before: Memory, after: Memory) {
         self.own = self.own.replaced(before, after);
         self.total.used.set(self.total.get().replaced(before, after));

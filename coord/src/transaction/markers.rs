@@ -1,8 +1,9 @@
-//! Which partitions have yet to hear how a transaction has ended.
+//! Tracks pending markers, and completes a transaction when all are written.
 //!
-//! A partition can be ahead of the coordinator: it knows the producer under an epoch that the coordinator has lost or never gave out, and refuses the
-//! markers. The producer id is then retired: abort markers with the highest epoch end whatever is open under it, and the next producer gets a new id. That
-//! is a record like any other decision, so a coordinator that has been replaced cannot do it.
+//! A partition can be ahead of the coordinator: it has seen a producer epoch that the coordinator has lost or
+//! never issued, and rejects the markers. The producer id is then retired: abort markers with the highest
+//! epoch end any transaction that is open under it, and the next producer gets a new id. Retirement requires
+//! a record like any other decision, so a replaced coordinator cannot perform it.
 
 use std::rc::Rc;
 
@@ -15,12 +16,13 @@ use crate::coordinator::Now;
 use crate::planted::PlantedBug;
 
 impl TransactionCoordinator {
-    /// Partitions have the marker of this producer, or are gone with their topics. When all have it the transaction is complete.
+    /// Handles partitions that have written this producer's marker, or whose topics were deleted. Completes
+    /// the transaction when none is pending.
     pub fn marked(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
         self.now = now;
         self.check_id(id);
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
-        // What is late belongs to a transaction that is complete.
+        // Ignore a late confirmation for a completed transaction.
         if entry.transaction.producer != producer || entry.transaction.state.prepared().is_none() {
             return Output::default();
         }
@@ -38,7 +40,8 @@ impl TransactionCoordinator {
         self.complete(id)
     }
 
-    /// These partitions refuse the marker of this producer because they have seen a later epoch. Nothing of the transaction is open there.
+    /// Handles partitions that rejected this producer's marker because they have seen a later epoch. The
+    /// transaction is not open in them.
     pub fn superseded(&mut self, id: &str, producer: Producer, partitions: &Partitions, now: Now) -> Output {
         if let Some(entry) = self.ids.get_mut(id)
             && entry.transaction.producer == producer
@@ -49,13 +52,14 @@ impl TransactionCoordinator {
         self.marked(id, producer, partitions, now)
     }
 
-    /// Whether all partitions of a transaction that ends know it.
+    /// Whether the transaction is prepared and has no pending markers.
     pub(super) fn is_marked(&self, id: &str) -> bool {
         let ends = |entry: &&super::coordinator::Entry| entry.transaction.state.prepared().is_some();
         self.ids.get(id).filter(ends).is_some_and(|entry| entry.unmarked.is_empty())
     }
 
-    /// Writes down that a transaction is complete, if it is.
+    /// Records the completion of a transaction if all its markers are written, or first retires a superseded
+    /// producer id.
     pub(super) fn complete(&mut self, id: &str) -> Output {
         if !self.is_marked(id) {
             return Output::default();
@@ -67,7 +71,7 @@ impl TransactionCoordinator {
         }
         let is_commit = stored.state == TransactionState::PrepareCommit;
         let record = self.changed(id, self.completed(stored, is_commit));
-        // Who has waited goes on with the next look: what they are told depends on this record.
+        // Waiters resume on the next tick, because their replies depend on this record.
         if !self.ids[id].waiting.is_empty() {
             let id = Rc::clone(self.ids.get_key_value(id).expect("looked up above").0);
             self.timers.schedule(super::coordinator::Timer::Patience(id), self.now.monotonic);
@@ -75,7 +79,7 @@ impl TransactionCoordinator {
         Output { records: vec![record], ..Output::default() }
     }
 
-    /// The state after a transaction.
+    /// Returns the state of an id after its transaction has completed.
     pub(super) fn completed(&self, transaction: Transaction, is_commit: bool) -> Transaction {
         let producer = transaction.successor(self.config.first_epoch);
         let has_new_id = transaction.next_producer_id != NO_PRODUCER_ID;
@@ -93,7 +97,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// What the partitions that have not heard of it are to be told.
+    /// Returns the marker for the partitions that are still pending, if any.
     pub fn marker(&self, id: &str) -> Option<Marker> {
         let entry = self.ids.get(id)?;
         Self::marker_of(id, &entry.transaction, entry.unmarked.clone())
@@ -105,7 +109,8 @@ impl TransactionCoordinator {
             transactional_id: id.to_owned(),
             producer: transaction.producer,
             is_commit,
-            // No epoch is higher than the reserved one, so its markers must also end batches of the same epoch, as those of version 0 do.
+            // No epoch is higher than the reserved one, so its markers must also end batches of the same
+            // epoch, as those of version 0 do.
             version: if transaction.producer.epoch > LAST_EPOCH { 0 } else { transaction.version },
             partitions,
         })

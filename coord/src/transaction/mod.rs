@@ -1,21 +1,22 @@
-//! The transaction coordinator (KIP-98, KIP-360, KIP-447, KIP-588, KIP-890): who may write under a transactional id, which partitions its transaction
-//! has, and how it ends.
+//! The transaction coordinator (KIP-98, KIP-360, KIP-447, KIP-588, KIP-890). For each transactional id, it
+//! tracks the current producer and the partitions and outcome of its transaction.
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`api`] | what goes in and comes out: requests, answers, markers |
+//! | [`api`] | requests, replies and markers |
 //! | [`config`] | Kafka's `transaction.*` configs |
 //! | [`record`] | the records of `__transaction_state`, in Kafka's formats |
 //! | [`state`] | one transactional id: its producer and its transaction |
-//! | [`coordinator`] | [`TransactionCoordinator`]: one partition of `__transaction_state`; replay, timers, who waits |
-//! | [`init_producer_id`], [`partitions`], [`end_txn`] | what is asked of it |
-//! | [`markers`] | which partitions have yet to hear how a transaction ended |
+//! | [`coordinator`] | [`TransactionCoordinator`]: one partition of `__transaction_state`; replay, timers, waiting requests |
+//! | [`init_producer_id`], [`partitions`], [`end_txn`] | request handlers |
+//! | [`markers`] | tracking of pending transaction markers |
 //! | [`limits`] | bounds on ids, partitions and memory |
 //! | `check` | invariants |
 //! | [`queries`] | DescribeTransactions, ListTransactions |
 //!
-//! The state of an id changes when its record is appended, so there is no pending state beside it. Answers and markers leave when that record cannot be
-//! lost any more. Requests that come while markers are under way wait until the transaction is complete.
+//! The state of an id changes when its record is appended, so there is no separate pending state. Replies and
+//! markers are sent once that record is committed. Requests that arrive while markers are in flight wait
+//! until the transaction is complete.
 
 pub mod api;
 mod check;

@@ -1,4 +1,5 @@
-//! Partitions become part of a transaction: no batch of a transaction is written to a partition that its coordinator does not know of.
+//! Adds partitions to a transaction and verifies them. A transactional batch is written only to a partition
+//! that is registered with the coordinator.
 
 use protocol::ErrorCode;
 
@@ -65,7 +66,7 @@ impl TransactionCoordinator {
     pub(super) fn verify(&self, id: &str, producer: Producer, partitions: &Partitions) -> Answer {
         match self.check_producer(id, producer) {
             Err(code) => Answer::Refused(code),
-            // It is over, or about to be: the batch comes too late.
+            // The transaction has ended or is ending, so the batch is too late.
             Ok(stored) if stored.state != TransactionState::Ongoing => {
                 Answer::Refused(ErrorCode::INVALID_TXN_STATE)
             }
@@ -74,7 +75,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The id's state, if the producer is the one that may write under it.
+    /// Returns the id's state if `producer` has its current producer id and epoch.
     pub(super) fn check_producer(&self, id: &str, producer: Producer) -> Result<&Transaction, ErrorCode> {
         let stored = self.transaction(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
         if stored.producer.id != producer.id {

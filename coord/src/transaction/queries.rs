@@ -10,7 +10,7 @@ use crate::coordinator::Now;
 use crate::pattern::NamePattern;
 
 impl TransactionCoordinator {
-    /// What is known of an id.
+    /// Returns the DescribeTransactions entry of an id.
     pub fn describe(&self, id: &str) -> describe_transactions::TransactionState<'static> {
         let Some(found) = self.transaction(id) else {
             return describe_transactions::TransactionState {
@@ -37,7 +37,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// How far the transaction of each id is.
+    /// The transaction state of each id.
     pub fn states(&self) -> impl Iterator<Item = TransactionState> {
         self.ids.values().map(|entry| entry.transaction.state)
     }
@@ -63,10 +63,10 @@ impl TransactionCoordinator {
             .map(|transaction| transaction.producer.id)
     }
 
-    /// All ids that the request's filters let through.
+    /// Returns the ids that match the request's filters.
     ///
     /// # Errors
-    /// Its pattern is none.
+    /// INVALID_REGULAR_EXPRESSION if the pattern does not compile.
     pub fn list(
         &self,
         request: &ListTransactionsRequest<'_>,

@@ -1,4 +1,5 @@
-//! The records of `__transaction_state`, in Kafka's own formats: one for each transactional id, with everything that is known of it.
+//! The records of `__transaction_state`, in Kafka's formats. Each holds the full state of one transactional
+//! id.
 
 use std::borrow::Cow;
 
@@ -12,47 +13,40 @@ use super::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Producer, Transaction, Tra
 use crate::coordinator::CoordinatorRecord;
 
 const KEY_VERSION: i16 = 0;
-/// Older brokers read 0. Version 1 has what clients of protocol version 2 need, and the producer ids before and after one whose epochs run out.
+/// Older brokers read version 0. Version 1 adds the fields for transaction version 2, and the previous and
+/// next producer ids for epoch exhaustion.
 const VALUE_VERSIONS: [i16; 2] = [0, 1];
-/// The tagged field of version 1 that holds [`Transaction::last_producer_epoch`] as an int16. Kafka keeps that in memory only, and skips the tag as earlier
-/// releases do.
+/// The tagged field of version 1 that holds [`Transaction::last_producer_epoch`] as an int16. Kafka keeps
+/// that in memory only, and skips the tag as earlier releases do.
 const LAST_PRODUCER_EPOCH_TAG: u32 = 100;
 
-/// Why bytes are not a record.
+/// An error in decoding a `__transaction_state` record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TransactionRecordError {
-    /// The key is none that this version knows.
     #[error("cannot decode the key of a __transaction_state record: {0}")]
     Key(DecodeError),
-    /// The kind of record is not known.
     #[error("__transaction_state record has unknown key version {0}")]
     KeyVersion(i16),
-    /// The value's bytes are not what its version says.
     #[error("cannot decode the state of transactional id {id:?}: {error}")]
     Value {
-        /// Whose.
         id: String,
-        /// What is wrong.
         error: DecodeError,
     },
-    /// A state or version that is not known.
+    /// An unknown value version or transaction status.
     #[error("the state of transactional id {id:?} has unknown {what} {number}")]
     Unknown {
-        /// Whose.
         id: String,
-        /// What is not known.
+        /// The name of the field.
         what: &'static str,
-        /// Its number.
         number: i16,
     },
 }
 
-/// A transactional id has changed, or is forgotten.
+/// The new state of a transactional id, or its removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionRecord {
-    /// Which id.
     pub transactional_id: String,
-    /// Its state; none if it is forgotten.
+    /// `None` for a tombstone.
     pub transaction: Option<Transaction>,
 }
 

@@ -5,34 +5,31 @@ use storage::clock::WallClockMs;
 use super::api::Partitions;
 pub use crate::coordinator::Producer;
 
-/// No producer id.
 pub const NO_PRODUCER_ID: i64 = -1;
-/// No producer epoch.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 /// The last epoch that a producer is given. The one after it is reserved for markers.
 pub const LAST_EPOCH: i16 = i16::MAX - 1;
-/// The version of the protocol since which each transaction has its own epoch (KIP-890).
+/// The first transaction version in which each transaction has its own epoch (KIP-890).
 pub const EPOCH_PER_TRANSACTION: i16 = 2;
 
-/// How far a transaction is, with Kafka's numbers.
+/// The state of a transaction, numbered as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionState {
-    /// There was none since the producer began.
+    /// No transaction has started since InitProducerId.
     Empty = 0,
-    /// It has partitions.
+    /// The transaction is open.
     Ongoing = 1,
-    /// It is committed; its partitions are told.
+    /// The commit is decided, and markers are being written.
     PrepareCommit = 2,
-    /// It is aborted; its partitions are told.
+    /// The abort is decided, and markers are being written.
     PrepareAbort = 3,
-    /// It is committed, and all partitions know.
+    /// All commit markers are written.
     CompleteCommit = 4,
-    /// It is aborted, and all partitions know.
+    /// All abort markers are written.
     CompleteAbort = 5,
 }
 
 impl TransactionState {
-    /// All of them.
     pub const ALL: [TransactionState; 6] = [
         TransactionState::Empty,
         TransactionState::Ongoing,
@@ -42,7 +39,7 @@ impl TransactionState {
         TransactionState::CompleteAbort,
     ];
 
-    /// From Kafka's number.
+    /// Parses Kafka's numeric state id.
     pub fn from_number(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| *state as i8 == number)
     }
@@ -59,7 +56,7 @@ impl TransactionState {
         }
     }
 
-    /// The outcome that its partitions have yet to hear; none if there is nothing to tell.
+    /// The outcome of a prepared transaction (`true` for commit), or `None` in any other state.
     pub fn prepared(self) -> Option<bool> {
         match self {
             TransactionState::PrepareCommit => Some(true),
@@ -72,33 +69,33 @@ impl TransactionState {
     }
 }
 
-/// Everything that survives of one transactional id; one record holds all of it.
+/// The persistent state of one transactional id, stored as a single record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Who may write under the id. While a transaction ends, the producer of its markers.
+    /// The current producer id and epoch. While a transaction is prepared, those of its markers.
     pub producer: Producer,
-    /// The producer id before this one, whose epochs had run out; else -1.
+    /// The previous producer id, whose epochs were exhausted, or -1.
     pub previous_producer_id: i64,
-    /// The producer id that follows when the transaction that ends is complete, because epochs have run out; else -1.
+    /// If the epochs are exhausted, the producer id to use once the prepared transaction completes; otherwise
+    /// -1.
     pub next_producer_id: i64,
-    /// The epoch before the latest bump, if its producer was not replaced by another and may resume with InitProducerId (KIP-360, KIP-588); else -1.
+    /// The epoch before the latest bump, if its producer was not replaced by another and may resume with
+    /// InitProducerId (KIP-360, KIP-588); else -1.
     pub last_producer_epoch: i16,
-    /// After so long a transaction is aborted.
+    /// The time after which an open transaction is aborted.
     pub timeout_ms: i32,
-    /// How far it is.
     pub state: TransactionState,
-    /// What belongs to it.
     pub partitions: Partitions,
-    /// When it began; -1 without a transaction.
+    /// The start time of the transaction, or -1 if there is none.
     pub started_ms: WallClockMs,
-    /// When anything changed last.
+    /// The time of the last state change.
     pub updated_ms: WallClockMs,
-    /// The protocol's version that its client speaks (KIP-890).
+    /// The client's transaction version (KIP-890).
     pub version: i16,
 }
 
 impl Transaction {
-    /// What the producer is once a transaction that ends is complete.
+    /// The producer id and epoch to use once the prepared transaction completes.
     pub fn successor(&self, first_epoch: i16) -> Producer {
         match self.next_producer_id {
             NO_PRODUCER_ID => self.producer,

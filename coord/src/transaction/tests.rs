@@ -1,4 +1,4 @@
-//! A coordinator with a log and a clock, and producers that do what they should, or not.
+//! Tests of the transaction coordinator with an in-memory log and a simulated clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +16,7 @@ mod limits;
 
 const ID: &str = "payments";
 const TIMEOUT_MS: i32 = 60_000;
-/// So that every path meets the end of the epochs.
+/// Close to `LAST_EPOCH`, so that every code path reaches epoch exhaustion.
 const FIRST_EPOCH: i16 = LAST_EPOCH - 3;
 
 struct Shell {
@@ -75,7 +75,8 @@ impl Shell {
         self.coordinator.check();
     }
 
-    /// Asks, with another producer id if it takes one; the answer, unless it is yet to come.
+    /// Sends a request, and retries it with a new producer id if one is needed. The reply is `None` while the
+    /// request waits.
     fn ask(&mut self, request: Request) -> (ReplyToken, Option<Answer>) {
         let token = self.send(request.clone());
         if self.answers.get(&token) != Some(&Answer::WantsProducerId) {
@@ -94,7 +95,7 @@ impl Shell {
         token
     }
 
-    /// All partitions take the markers that are under way.
+    /// Confirms all markers in flight.
     fn mark(&mut self) {
         for marker in std::mem::take(&mut self.markers) {
             self.mark_one(&marker);
@@ -108,7 +109,6 @@ impl Shell {
         self.settle();
     }
 
-    /// What is due is done.
     fn settle(&mut self) {
         for _ in 0..100 {
             if self.coordinator.next_deadline_ms().is_none_or(|due_ms| due_ms.0 > self.now_ms) {
@@ -117,7 +117,7 @@ impl Shell {
             let output = self.coordinator.tick(self.now());
             self.carry_out(output);
         }
-        panic!("something is due for ever");
+        panic!("timers keep firing");
     }
 
     fn pass(&mut self, ms: i64) {
@@ -125,7 +125,7 @@ impl Shell {
         self.settle();
     }
 
-    /// A new coordinator reads the log; nobody hears what was not said.
+    /// Loads a new coordinator from the log. Markers in flight are lost.
     fn reload(&mut self) {
         self.coordinator = coordinator();
         for (key, value) in &self.log {
@@ -146,7 +146,7 @@ impl Shell {
 
     fn add(&mut self, producer: Producer, partition: i32, version: i16) -> Answer {
         let partitions = partitions([partition]);
-        self.ask(Request::Add { producer, partitions, version }).1.expect("answered at once")
+        self.ask(Request::Add { producer, partitions, version }).1.expect("the reply is immediate")
     }
 
     fn end(&mut self, producer: Producer, is_commit: bool, version: i16) -> Option<Answer> {
@@ -154,7 +154,7 @@ impl Shell {
     }
 
     fn state(&self) -> TransactionState {
-        self.coordinator.transaction(ID).expect("it is known").state
+        self.coordinator.transaction(ID).expect("the id exists").state
     }
 }
 
@@ -178,18 +178,18 @@ fn a_transaction_is_complete_when_all_partitions_know_how_it_ended() {
         assert_eq!(shell.add(producer, 1, version), Answer::Done(producer));
         assert_eq!(shell.add(producer, 2, version), Answer::Done(producer));
         let records = shell.log.len();
-        assert_eq!(shell.add(producer, 1, version), Answer::Done(producer), "it is there already");
+        assert_eq!(shell.add(producer, 1, version), Answer::Done(producer), "already added");
         assert_eq!(shell.log.len(), records);
         let next = Producer { epoch: producer.epoch + i16::from(version == 2), ..producer };
         assert_eq!(shell.end(producer, true, version), Some(Answer::Done(next)));
         assert_eq!(shell.state(), TransactionState::PrepareCommit);
-        let marker = shell.markers.pop().expect("the partitions are told");
+        let marker = shell.markers.pop().expect("a marker was sent");
         assert_eq!(
             (marker.producer, marker.is_commit, &marker.partitions),
             (next, true, &partitions([1, 2]))
         );
         shell.mark_one(&Marker { partitions: partitions([1]), ..marker.clone() });
-        assert_eq!(shell.state(), TransactionState::PrepareCommit, "one is missing");
+        assert_eq!(shell.state(), TransactionState::PrepareCommit, "one marker is pending");
         shell.mark_one(&Marker { partitions: partitions([2]), ..marker });
         assert_eq!(shell.state(), TransactionState::CompleteCommit);
     }
@@ -200,7 +200,7 @@ fn all_who_wait_for_the_end_of_a_transaction_are_served_right_after_it() {
     let mut shell = Shell::new();
     let producer = shell.init();
     shell.add(producer, 1, 2);
-    let Some(Answer::Done(next)) = shell.end(producer, true, 2) else { panic!("it can be committed") };
+    let Some(Answer::Done(next)) = shell.end(producer, true, 2) else { panic!("the commit failed") };
     let add = |partition| Request::Add { producer: next, partitions: partitions([partition]), version: 2 };
     let waiting: Vec<_> = (1..=4).map(|partition| shell.ask(add(partition))).collect();
     assert!(waiting.iter().all(|(_, answer)| answer.is_none()), "{waiting:?}");
@@ -208,7 +208,7 @@ fn all_who_wait_for_the_end_of_a_transaction_are_served_right_after_it() {
     for (token, _) in waiting {
         assert_eq!(shell.answers.get(&token), Some(&Answer::Done(next)));
     }
-    let transaction = shell.coordinator.transaction(ID).expect("it is known");
+    let transaction = shell.coordinator.transaction(ID).expect("the id exists");
     assert_eq!(transaction.partitions, partitions([1, 2, 3, 4]));
 }
 
@@ -224,13 +224,14 @@ fn who_begins_fences_the_one_before_and_aborts_its_transaction() {
     assert!(!marker.is_commit && marker.producer.epoch == old.epoch + 1);
     shell.mark();
     let Some(Answer::Done(new)) = shell.answers.get(&token).copied() else { panic!("{:?}", shell.answers) };
-    assert_eq!(new, Producer { epoch: old.epoch + 2, ..old }, "nobody has the epoch of the markers");
+    assert_eq!(new, Producer { epoch: old.epoch + 2, ..old }, "the epoch of the markers is skipped");
     assert_eq!(shell.add(old, 1, 2), Answer::Refused(ErrorCode::PRODUCER_FENCED));
     assert_eq!(shell.end(old, true, 2), refused(ErrorCode::PRODUCER_FENCED));
 }
 
 impl Shell {
-    /// Adds a partition while a transaction ends, and waits for as long as that takes.
+    /// Adds a partition on a copy of the coordinator while markers are pending, and returns the error after
+    /// the wait times out.
     fn add_refusal(&mut self, producer: Producer) -> ErrorCode {
         let mut other = Shell { coordinator: coordinator(), log: self.log.clone(), ..Shell::new() };
         other.now_ms = self.now_ms;
@@ -245,7 +246,7 @@ impl Shell {
     }
 }
 
-/// The table of the design: what EndTxn of version 2 comes to in each state, for the current producer and for a repetition.
+/// The result of EndTxn with transaction version 2 in each state, for the current epoch and for a retry.
 #[test]
 fn an_end_that_is_repeated_is_told_apart_from_one_that_comes_too_late() {
     use TransactionState::*;
@@ -257,7 +258,7 @@ fn an_end_that_is_repeated_is_told_apart_from_one_that_comes_too_late() {
             let mut shell = Shell::new();
             let mut producer = shell.init();
             if state == Ongoing || state == Empty {
-                // So that there is an epoch below the stored one.
+                // Bump the epoch, so that there is one below the stored epoch.
                 producer = shell.init();
             }
             if state != Empty {
@@ -285,7 +286,7 @@ fn an_end_that_is_repeated_is_told_apart_from_one_that_comes_too_late() {
                 (_, false, true) => invalid,
                 other => panic!("{other:?}"),
             };
-            assert_eq!(answer, right, "{state:?}, repeated: {is_retry}, commit: {is_commit}");
+            assert_eq!(answer, right, "{state:?}, retry: {is_retry}, commit: {is_commit}");
         }
     }
 }
@@ -303,7 +304,7 @@ fn epochs_run_out_and_a_new_producer_id_follows() {
         let marker = shell.markers[0].clone();
         assert_eq!(marker.producer, Producer { epoch: asked.epoch + 1, ..asked });
         shell.mark();
-        assert_eq!(shell.end(asked, true, 2), Some(Answer::Done(next)), "the answer got lost");
+        assert_eq!(shell.end(asked, true, 2), Some(Answer::Done(next)), "the response was lost");
         producer = next;
     }
     assert_ne!(producer.id, first.id);
@@ -321,7 +322,7 @@ fn an_open_transaction_is_aborted_after_its_time_and_its_producer_fenced() {
         assert_eq!(
             shell.add(producer, 2, version),
             Answer::Done(producer),
-            "more partitions are no more time"
+            "the transaction has not timed out yet"
         );
         if is_reloaded {
             shell.reload();
@@ -348,7 +349,7 @@ fn a_new_coordinator_tells_the_partitions_again() {
     assert_eq!(shell.markers, told);
     shell.mark();
     assert_eq!(shell.state(), TransactionState::CompleteCommit);
-    // What was under way from the former one comes late.
+    // The previous coordinator's marker is confirmed late.
     shell.mark_one(&told[0]);
     assert_eq!(shell.state(), TransactionState::CompleteCommit);
 }
@@ -379,7 +380,7 @@ fn a_producer_that_goes_on_gets_the_same_answer_twice_and_a_stranger_none() {
     let (_, answer) = shell.ask(init(Some(first)));
     let next = Producer { epoch: first.epoch + 1, ..first };
     assert_eq!(answer, Some(Answer::Done(next)));
-    assert_eq!(shell.ask(init(Some(first))).1, Some(Answer::Done(next)), "the answer got lost");
+    assert_eq!(shell.ask(init(Some(first))).1, Some(Answer::Done(next)), "the response was lost");
     let third = shell.init();
     assert_eq!(third.epoch, next.epoch + 1);
     assert_eq!(shell.ask(init(Some(first))).1, refused(ErrorCode::PRODUCER_FENCED));
@@ -403,7 +404,7 @@ fn what_cannot_be_appended_has_not_happened() {
     assert_eq!(
         shell.state(),
         TransactionState::PrepareCommit,
-        "that it is complete could not be written down"
+        "the completion record was rejected"
     );
     shell.refuses = None;
     shell.pass(20_000);
@@ -418,7 +419,7 @@ fn ids_that_nobody_uses_are_forgotten_but_none_with_a_transaction() {
     shell.add(producer, 1, 0);
     shell.end(producer, true, 0);
     shell.pass(9 * 24 * 3_600_000);
-    assert_eq!(shell.state(), TransactionState::PrepareCommit, "its partition has not answered");
+    assert_eq!(shell.state(), TransactionState::PrepareCommit, "the marker is pending");
     shell.mark();
     shell.pass(8 * 24 * 3_600_000);
     assert_eq!(shell.coordinator.transaction(ID), None);
@@ -441,6 +442,6 @@ fn what_makes_no_sense_is_refused() {
     assert_eq!(shell.ask(verify).1, Some(Answer::Done(producer)));
     assert_eq!(shell.end(producer, true, 0), Some(Answer::Done(producer)));
     shell.mark();
-    assert_eq!(shell.end(producer, true, 0), Some(Answer::Done(producer)), "the answer got lost");
+    assert_eq!(shell.end(producer, true, 0), Some(Answer::Done(producer)), "the response was lost");
     assert_eq!(shell.end(producer, false, 0), refused(ErrorCode::INVALID_TXN_STATE));
 }

@@ -1,7 +1,8 @@
-//! Random members against the group coordinator: what may never happen does not, and what must survive a crash does.
+//! A model test of the group coordinator: random members check its invariants and its recovery from crashes.
 //!
-//! The members are naive: they do what the answers tell them, or something else. A crash throws the coordinator away together with every
-//! answer that was not sent, and a new one replays the log. The log is compacted now and then, as the partition's is.
+//! Members follow the protocol or send arbitrary requests. A crash discards the coordinator and all unsent
+//! responses, and a new coordinator replays the log. The log is compacted occasionally, like the real
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,9 +32,9 @@ const GROUP_MAX_SIZE: usize = 3;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A member does what it should do next, or nothing if it waits.
+    /// A member takes its next protocol step, unless it awaits a response.
     Go(usize),
-    /// A member joins, whatever it was about.
+    /// A member joins, regardless of its state.
     Join {
         member: usize,
         forget_id: bool,
@@ -48,9 +49,9 @@ enum Step {
         as_member: bool,
     },
     Pass(i64),
-    /// Somebody sets the wall clock, so that it is ahead by so much.
+    /// Sets the offset of the wall clock, in milliseconds.
     SetClock(i64),
-    /// Nothing can be appended during the next step.
+    /// The next append is rejected.
     Refuse,
     Crash,
     Compact,
@@ -79,7 +80,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a member believes.
+/// The client-side state of a member.
 #[derive(Debug, Default, Clone)]
 struct Member {
     id: String,
@@ -90,14 +91,14 @@ struct Member {
     waits_for: Option<ReplyToken>,
 }
 
-/// A group as its observers know it.
+/// The state of a group as observed in responses.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The highest generation that somebody was told of.
+    /// The highest generation in any response.
     generation: i32,
-    /// Who was told to lead a generation.
+    /// The leader of each generation.
     leaders: BTreeMap<i32, String>,
-    /// What members were assigned, by generation and member id.
+    /// Assignments by generation and member id.
     assignments: BTreeMap<(i32, String), Vec<u8>>,
 }
 
@@ -122,7 +123,7 @@ fn group_of(member: usize) -> &'static str {
     GROUPS[member % GROUPS.len()]
 }
 
-/// Member 0 and 1 are static.
+/// Members 0 and 1 are static.
 fn instance_of(member: usize) -> Option<&'static str> {
     ["zero", "one"].get(member).copied()
 }
@@ -207,9 +208,9 @@ impl World {
         (token, replies.into_iter().find(|(answered, _)| *answered == token).map(|(_, reply)| reply))
     }
 
-    /// A member hears an answer; what it hears must fit to what others have heard.
+    /// Delivers a response to its member, and checks it against the responses that other members received.
     fn receive(&mut self, token: ReplyToken, reply: &GroupReply) {
-        let owner = self.owners.remove(&token).expect("every request is answered once");
+        let owner = self.owners.remove(&token).expect("every request gets one response");
         let seen = self.seen.get_mut(group_of(owner)).unwrap();
         let member = &mut self.members[owner];
         let is_current = member.waits_for == Some(token);
@@ -300,7 +301,7 @@ impl World {
         self.call(index, |coordinator, context| coordinator.join_group(context, &request));
     }
 
-    /// The member's next request is the one whose answer counts.
+    /// Makes the member wait for the response to its next request, and ignore earlier ones.
     fn expect_answer(&mut self, index: usize) {
         self.members[index].waits_for = Some(ReplyToken(self.next_token + 1));
     }
@@ -403,12 +404,12 @@ impl World {
             let output = self.coordinator.tick(self.now());
             self.carry_out(output);
             rounds += 1;
-            assert!(rounds < 10_000, "time passes, and the coordinator is never done");
+            assert!(rounds < 10_000, "timers keep firing");
         }
         self.now_ms = end_ms;
-        // Waiting ends: no request outlives the longest rebalance and session there can be.
+        // No request outlives the longest possible rebalance and session timeouts.
         if ms >= 100_000_000 {
-            assert!(self.members.iter().all(|member| member.waits_for.is_none()), "a request waits for ever");
+            assert!(self.members.iter().all(|member| member.waits_for.is_none()), "a request waits forever");
         }
     }
 
@@ -430,7 +431,7 @@ impl World {
                 member.joined = false;
             }
         }
-        // A generation that nobody was assigned in may come once more after a crash.
+        // A generation without a recorded assignment may be reused after a crash.
         for (group_id, seen) in &mut self.seen {
             let generation = match self.coordinator.group(group_id) {
                 Some(Group::Classic(group)) => group.generation_id(),
@@ -442,7 +443,7 @@ impl World {
         self.carry_out(output);
     }
 
-    /// Keeps the last record of each key; tombstones vanish.
+    /// Keeps the last record of each key, and drops tombstones.
     fn compact(&mut self) {
         let last: BTreeMap<Bytes, usize> =
             self.log.iter().enumerate().map(|(at, (key, _))| (key.clone(), at)).collect();
@@ -459,7 +460,7 @@ impl World {
         for result in reply.results.iter().filter(|result| result.error_code == 0) {
             assert!(
                 self.committed.keys().all(|(group, _)| *group != result.group_id),
-                "its offsets are gone too"
+                "the group's offsets are deleted with it"
             );
             let seen = self.seen.get_mut(&*result.group_id).unwrap();
             *seen = Seen::default();
@@ -486,7 +487,7 @@ impl World {
                 self.carry_out(output);
             }
         }
-        // Groups that have gone by themselves begin to count anew.
+        // The generation of a group that was removed starts over.
         for (group_id, seen) in &mut self.seen {
             if self.coordinator.group(group_id).is_none() {
                 *seen = Seen::default();
@@ -494,23 +495,25 @@ impl World {
         }
     }
 
-    /// What holds at any time.
+    /// Asserts the invariants.
     fn check(&self) {
         for (group_id, group) in self.coordinator.groups() {
-            let Group::Classic(group) = group else { panic!("nobody speaks the other protocol") };
-            // As in Kafka, a rebalance admits a full group beside the members that have not rejoined yet.
+            let Group::Classic(group) = group else { panic!("all members use the classic protocol") };
+            // As in Kafka, a rebalance admits a full group in addition to the members that have not rejoined
+            // yet.
             assert!(group.members().len() <= MEMBERS + GROUP_MAX_SIZE);
             let instances: BTreeSet<_> =
                 group.members().filter_map(|member| member.group_instance_id.clone()).collect();
             let static_members = group.members().filter(|member| member.group_instance_id.is_some()).count();
-            assert_eq!(instances.len(), static_members, "a static member is there once");
+            assert_eq!(instances.len(), static_members, "instance ids are unique");
             match group.state() {
                 ClassicGroupState::Empty => assert_eq!(group.members().len(), 0),
                 ClassicGroupState::Stable => {
                     assert!(group.members().len() > 0 && group.protocol_name().is_some());
                     assert!(group.leader_id().is_some_and(|leader| group.member(leader).is_some()));
                     for member in group.members() {
-                        // All have an assignment: what the leader sent, or nothing if it left them out.
+                        // A member's assignment is the one that the leader sent, or empty if the leader
+                        // omitted the member.
                         let told = self.seen[group_id]
                             .assignments
                             .get(&(group.generation_id(), member.member_id.to_string()));
@@ -529,12 +532,12 @@ impl World {
         }
     }
 
-    /// A coordinator that replays the log is what this one is, apart from what need not survive.
+    /// Asserts that replaying the log reproduces the coordinator's persistent state.
     fn check_replay(&self) {
         let replayed = self.replayed();
         assert_eq!(replayed.offsets(), self.coordinator.offsets());
         for (group_id, group) in self.coordinator.groups() {
-            let Group::Classic(group) = group else { panic!("nobody speaks the other protocol") };
+            let Group::Classic(group) = group else { panic!("all members use the classic protocol") };
             if group.state() == ClassicGroupState::Stable {
                 let Some(Group::Classic(copy)) = replayed.group(group_id) else {
                     panic!("{group_id} is lost")
@@ -563,11 +566,11 @@ impl World {
             }
         }
         for (group_id, group) in replayed.groups() {
-            let Group::Classic(group) = group else { panic!("nobody speaks the other protocol") };
+            let Group::Classic(group) = group else { panic!("all members use the classic protocol") };
             let is_anything = !group.is_simple() || replayed.offsets().group(group_id).is_some();
             assert!(
                 !is_anything || self.coordinator.group(group_id).is_some(),
-                "{group_id} is gone but would come back"
+                "{group_id} was removed, but a replay restores it"
             );
         }
         let request = OffsetFetchRequestGroup {
@@ -611,7 +614,7 @@ proptest! {
             world.run(step);
         }
         world.refuses = false;
-        // Everybody goes on, one second after the other. Only three fit into a group.
+        // The three members of `g`, which fill the group, poll once per second.
         for second in 0..200 {
             for member in [0, 2, 4] {
                 world.go(member);

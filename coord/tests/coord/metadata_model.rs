@@ -1,4 +1,5 @@
-//! Random commands against a naive model: decisions, the image, the log and snapshots must all tell the same story.
+//! A model test of the metadata: under random commands, the decisions, the image, the log and snapshots must
+//! agree with a naive model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use coord::types::BrokerId;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-/// What a user sees of a cluster, kept in the plainest way.
+/// The user-visible state of a cluster.
 #[derive(Debug, Default, PartialEq)]
 struct Model {
     topics: BTreeMap<String, (usize, usize, BTreeMap<String, String>)>,

@@ -1,4 +1,4 @@
-//! Clients cannot create partitions without limit.
+//! Tests of the cluster-wide partition limit.
 
 use coord::CoordError;
 use coord::metadata::decide::{
@@ -24,7 +24,7 @@ fn add_broker(image: &mut MetadataImage, id: i32) {
     image.replay_all(&registered.records).unwrap();
 }
 
-/// Creates topics in one request; whether each was refused by the limit.
+/// Creates topics in one request, and returns for each whether the limit rejected it.
 fn refusals(image: &mut MetadataImage, context: &mut DecideContext<'_>, topics: &[(&str, i32)]) -> Vec<bool> {
     let topic = |&(name, num_partitions): &(&str, i32)| NewTopic {
         name: name.to_owned(),

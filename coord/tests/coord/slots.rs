@@ -1,4 +1,4 @@
-//! New partitions are spread evenly over the shards of every broker.
+//! Tests that new partitions are spread evenly over the shards of every broker.
 
 use coord::metadata::LogDirs;
 use coord::metadata::decide::{
@@ -75,7 +75,8 @@ impl Cluster {
         self.commit(&records);
     }
 
-    /// The difference between the fullest and the emptiest shard of a broker, in the replicas that `counts`.
+    /// The difference in replica count between a broker's fullest and emptiest shard. Only replicas that
+    /// match `filter` count.
     fn spread(&self, broker: usize, shards: usize, counts: impl Fn(&str, &PartitionImage) -> bool) -> usize {
         let (broker, mut loads) = (BrokerId(broker as i32), vec![0; shards]);
         for topic in self.image.topics() {
@@ -156,7 +157,7 @@ fn slots_begin_with_format_version_2_and_older_partitions_keep_their_shard() {
     let states = &cluster.image.topic("old").unwrap().partitions;
     let has_slots: Vec<_> = states.iter().map(|state| state.slots.is_some()).collect();
     assert_eq!(has_slots, [false, false, false, false, true, true]);
-    // The brokers have not registered since.
+    // The brokers have not registered since the upgrade.
     cluster.create(&["new"], 20, 3);
     assert!((0..3).all(|broker| cluster.spread(broker, 8, |topic, _| topic == "new") <= 1));
 }

@@ -1,4 +1,4 @@
-//! `docs/topic-configs.md` says exactly what the table of topic configs says. After a change of the table:
+//! Checks that `docs/topic-configs.md` matches the table of topic configs. To regenerate it, run
 //! `UPDATE_DOCS=1 cargo test --test coord topic_config_docs`.
 
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ properties are listed, the first one that is set takes precedence. [Descriptions
 |---|---|---|---|---|---|
 ";
 
-/// Prose is wrapped at so many characters.
+/// The line width of wrapped prose.
 const LINE_CHARS: usize = 120;
 
 fn document() -> String {
@@ -57,7 +57,7 @@ fn document() -> String {
     text + &notes
 }
 
-/// Adds an item of a list, wrapped.
+/// Appends a wrapped list item.
 fn push_item(text: &mut String, item: &str) {
     let mut line = "-".to_owned();
     for word in item.split(' ') {

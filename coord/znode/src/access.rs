@@ -1,4 +1,4 @@
-//! Who may do what with a node: ZooKeeper's schemes `world`, `ip`, `digest`, `sasl`, `x509` and `auth`.
+//! Access control for znodes, with ZooKeeper's schemes `world`, `ip`, `digest`, `sasl`, `x509` and `auth`.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -13,26 +13,26 @@ use protocol::zookeeper::{Acl, ErrorCode, permission};
 
 use super::node::AclList;
 
-/// Entries that one list may have.
+/// The maximum number of entries in an ACL.
 const ENTRIES_MAX: usize = 10_000;
-/// What a client's identities may take, and what the scheme `auth` may make of them in one list. Bytes.
+/// The maximum size of a client's identities, and of their expansion by the `auth` scheme in one ACL.
 const IDENTITIES_BYTES_MAX: usize = 64 << 10;
 
-/// What an entry takes in memory, about. Bytes.
+/// The estimated memory of an ACL entry or identity.
 pub fn entry_bytes(id: &str) -> usize {
     size_of::<Acl<'_>>() + id.len()
 }
 
-/// Something that a client has shown to be.
+/// An authenticated identity of a client.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
-    /// How it was shown: `ip`, `digest`, `sasl`, `x509`.
+    /// The authentication scheme: `ip`, `digest`, `sasl` or `x509`.
     pub scheme: &'static str,
-    /// What it is: an address, a user, a distinguished name, or `user:` and the digest of user and password.
+    /// An address, a user, a distinguished name, or `user:` followed by the digest of user and password.
     pub id: String,
 }
 
-/// What one connection has shown to be.
+/// The identities of one connection.
 #[derive(Debug, Clone, Default)]
 pub struct Identities {
     known: Vec<Identity>,
@@ -40,16 +40,18 @@ pub struct Identities {
 }
 
 impl Identities {
-    /// A client that has said nothing yet.
+    /// The identities of an unauthenticated client: only its address.
     pub fn new(address: IpAddr) -> Self {
         let address = Identity { scheme: "ip", id: address.to_canonical().to_string() };
         Identities { known: vec![address], is_super: false }
     }
 
-    /// Takes credentials. `super_digest` is `user:digest` of who may do everything.
+    /// Adds the identity for the credentials of an auth request. `super_digest` is the `user:digest` of the
+    /// super user.
     ///
     /// # Errors
-    /// The scheme is not known, or the credentials make no sense.
+    /// AUTH_FAILED if the scheme is unsupported, the credentials are malformed, or the identities exceed
+    /// their size limit.
     pub fn add(
         &mut self,
         scheme: &str,
@@ -58,7 +60,7 @@ impl Identities {
     ) -> Result<(), ErrorCode> {
         match scheme {
             "digest" => {}
-            // It says nothing that is not known.
+            // The address is already an identity.
             "ip" => return Ok(()),
             "x509" if self.known.iter().any(|known| known.scheme == scheme) => return Ok(()),
             _ => return Err(ErrorCode::AUTH_FAILED),
@@ -68,7 +70,7 @@ impl Identities {
         self.insert(Identity { scheme: "digest", id })
     }
 
-    /// Takes an identity that SASL or TLS has proved.
+    /// Adds an identity authenticated by SASL or TLS.
     pub(super) fn add_proved(&mut self, identity: Identity, super_users: &[String]) -> Result<(), ErrorCode> {
         self.is_super |= super_users.contains(&format!("{}:{}", identity.scheme, identity.id));
         self.insert(identity)
@@ -84,23 +86,23 @@ impl Identities {
         Ok(())
     }
 
-    /// Whether they may do everything.
+    /// Whether the client is a super user, which bypasses all ACLs.
     pub fn are_super(&self) -> bool {
         self.is_super
     }
 
-    /// What was shown, in the order in which it came.
+    /// The identities in the order in which they were added.
     pub fn known(&self) -> &[Identity] {
         &self.known
     }
 
-    /// Whether the list gives them the permission.
+    /// Whether `acl` grants the client any of the bits in `permission`.
     pub fn may(&self, acl: &[Acl<'_>], permission: i32) -> bool {
         self.is_super
             || acl.iter().any(|entry| entry.permissions & permission != 0 && self.are_meant_by(entry))
     }
 
-    /// What they take in memory, approximately.
+    /// The estimated memory usage.
     pub(super) fn bytes(&self) -> usize {
         self.known.iter().map(|known| entry_bytes(&known.id)).sum()
     }
@@ -113,10 +115,12 @@ impl Identities {
         }
     }
 
-    /// The list as it is kept: without repetitions, and with these identities in place of `auth`.
+    /// Returns the ACL in its stored form: without duplicates, and with `auth` entries expanded to the
+    /// client's identities.
     ///
     /// # Errors
-    /// It is empty, or names nobody.
+    /// INVALID_ACL if the ACL is empty or too large, has an invalid entry, or uses `auth` for an
+    /// unauthenticated client.
     pub fn resolve(&self, acl: &[Acl<'_>]) -> Result<Vec<Acl<'static>>, ErrorCode> {
         let mut resolved: Vec<Acl<'static>> = Vec::with_capacity(acl.len());
         let mut seen = HashSet::new();
@@ -148,12 +152,12 @@ impl Identities {
                 _ => return Err(ErrorCode::INVALID_ACL),
             }
         }
-        // Memory is counted by the entries that are kept.
+        // Memory accounting counts entries, not capacity.
         resolved.shrink_to_fit();
         if resolved.is_empty() { Err(ErrorCode::INVALID_ACL) } else { Ok(resolved) }
     }
 
-    /// The list as the client may see it: digests are for who may change it.
+    /// Returns the ACL with its digests masked, unless the client has the ADMIN permission.
     pub fn shown<'a>(&self, acl: &'a [Acl<'static>]) -> Vec<Acl<'a>> {
         let sees_all = self.may(acl, permission::ADMIN);
         let show = |entry: &'a Acl<'static>| {
@@ -167,7 +171,7 @@ impl Identities {
     }
 }
 
-/// `user:` and the digest, out of `user:password`.
+/// Converts `user:password` to `user:digest`.
 pub fn digest(credentials: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(credentials).ok()?;
     let user = text.split(':').next().unwrap_or_default();
@@ -185,7 +189,7 @@ fn is_valid(scheme: &str, id: &str) -> bool {
     }
 }
 
-/// An address, and how many of its bits count.
+/// Parses an address with an optional prefix length.
 fn range(text: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
     let address: IpAddr = address.parse().ok()?;
@@ -204,12 +208,13 @@ fn is_in_range(address: &str, text: &str) -> bool {
     width == other_width && (bits == 0 || (one ^ other) >> (width - bits) == 0)
 }
 
-/// The first bytes of an ACL count once for all nodes that share it, the rest for each of them.
+/// Up to this many bytes of an ACL are charged once for all nodes that share it. The rest is charged to each
+/// node.
 const SHARED_BYTES: usize = 512;
-/// What a distinct ACL takes besides its entries. Bytes.
+/// The memory of a distinct ACL, excluding its entries.
 const LIST_OVERHEAD_BYTES: usize = 128;
 
-/// The distinct ACLs of the tree, each with the number of nodes that have it.
+/// The distinct ACLs of the tree, each with the number of nodes that use it.
 #[derive(Debug, Default)]
 pub struct SharedLists {
     known: BTreeMap<AclList, Cell<usize>>,
@@ -217,7 +222,7 @@ pub struct SharedLists {
 }
 
 impl SharedLists {
-    /// A node has this ACL from now on; the copy that it shares with others.
+    /// Adds a reference to an ACL, and returns the shared copy.
     pub fn share(&mut self, list: &AclList) -> AclList {
         if let Some((known, nodes)) = self.known.get_key_value(list) {
             nodes.set(nodes.get() + 1);
@@ -228,7 +233,7 @@ impl SharedLists {
         Rc::clone(list)
     }
 
-    /// A node no longer has this ACL.
+    /// Drops a reference to an ACL.
     pub fn release(&mut self, list: &AclList) {
         let nodes = self.known.get(list).expect("every node's ACL was shared");
         nodes.set(nodes.get() - 1);
@@ -238,12 +243,12 @@ impl SharedLists {
         }
     }
 
-    /// Their memory, as far as it is not counted with the nodes. Bytes.
+    /// The memory of the ACLs that is not charged to individual nodes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Panics unless these are the ACLs and their numbers of nodes.
+    /// Asserts that the reference counts match `in_tree`.
     pub(super) fn check(&self, in_tree: &BTreeMap<AclList, usize>) {
         let known: BTreeMap<AclList, usize> =
             self.known.iter().map(|(list, nodes)| (Rc::clone(list), nodes.get())).collect();
@@ -256,7 +261,7 @@ impl SharedLists {
     }
 }
 
-/// What the entries of an ACL take in memory, approximately. Bytes.
+/// The estimated memory of an ACL's entries.
 pub(super) fn list_bytes(list: &[Acl<'_>]) -> usize {
     list.iter().map(|entry| entry_bytes(&entry.id)).sum()
 }
@@ -265,7 +270,7 @@ fn shared_bytes(list: &[Acl<'_>]) -> usize {
     LIST_OVERHEAD_BYTES + list_bytes(list).min(SHARED_BYTES)
 }
 
-/// What an ACL counts for in the memory of each node that has it. Bytes.
+/// The part of an ACL's memory that is charged to each node that uses it.
 pub(super) fn counted_bytes(list: &[Acl<'_>]) -> usize {
     list_bytes(list).saturating_sub(SHARED_BYTES)
 }

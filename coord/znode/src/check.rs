@@ -1,4 +1,5 @@
-//! The invariants of the coordinator: indexes and counters agree with the tree, and nothing refers to what is gone.
+//! The invariants of the coordinator: indexes and counters agree with the tree, and there are no dangling
+//! references.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,8 @@ use super::node::{AclList, Lifetime};
 use super::path;
 
 impl ZnodeCoordinator {
-    /// Checks all invariants of a loaded tree between two decisions. It walks the whole tree, so it is for tests and the simulator.
+    /// Checks all invariants of a loaded tree between two decisions. It walks the whole tree, so it is for
+    /// tests and the simulator.
     ///
     /// # Panics
     /// An invariant does not hold.
@@ -69,7 +71,7 @@ impl ZnodeCoordinator {
     fn check_sessions(&self) {
         assert!(self.sessions.is_empty() || self.secret.is_some(), "sessions without a secret");
         for (id, session) in &self.sessions {
-            assert!(*id <= self.last_zxid(), "the id of session {id} will be given out again");
+            assert!(*id <= self.last_zxid(), "the id of session {id} will be reused");
             assert!(self.timers.deadline_ms(&Timer::Session(*id)).is_some(), "session {id} never expires");
             if let Some(connection) = session.connection {
                 let owner = self.clients.get(&connection).and_then(|client| client.session);

@@ -1,4 +1,4 @@
-//! The one partition of `__znodes`: its tree, its replay, its timers, and who is connected.
+//! The coordinator of the single partition of `__znodes`: its tree, replay, timers and connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -27,52 +27,51 @@ use super::tree::Tree;
 use super::watches::{ConnectionId, Kinds, Watches};
 use super::words::{Packets, Server};
 
-/// What a decision about the tree wants done. Answers and events go through the [`Outbox`].
+/// The records that a decision produces. Responses and events go through the [`Outbox`].
 pub type Output = coord_base::coordinator::Output<ZnodeRecord, Infallible, Infallible>;
 
-/// How often containers and nodes with a time to live are looked at, ms.
+/// The interval between scans for expired container and TTL nodes.
 pub(super) const SWEEP_MS: i64 = 60_000;
-/// The timeout of a session that has ended, while its nodes are too many to be removed in one transaction.
+/// The timeout value that marks a closed session whose ephemeral nodes are too many to remove in one
+/// transaction.
 pub(super) const ENDING: i32 = 0;
-/// When a timer comes so late, the process stood still, and has not heard its clients: ms.
+/// A timer that fires later than this indicates a process stall, during which pings could not be received.
 const STOOD_STILL_MS: i64 = 1_000;
-/// After what could not be appended, ms.
+/// The backoff before the removal of a session is retried after a rejected append.
 const REFUSED_REST_MS: i64 = 500;
 
-/// What a deadline is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// A session was not heard of.
+    /// The expiry of a session.
     Session(i64),
-    /// Containers, and nodes with a time to live.
+    /// The scan for expired container and TTL nodes.
     Sweep,
 }
 
-/// A session.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) timeout_ms: i32,
     pub(super) connection: Option<ConnectionId>,
-    /// Nodes that end with it.
+    /// The paths of the session's ephemeral nodes.
     pub(super) ephemeral: BTreeSet<Rc<str>>,
-    /// What it has said of topics that it is about to create.
+    /// Configs written for topics that the session has yet to create.
     pub(super) staged: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// A connection, from its first byte on.
+/// A client connection, with or without a session.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) address: SocketAddr,
     pub(super) server: Server,
     pub(super) who: Identities,
-    /// What the identities that it has added take in memory.
+    /// The memory of the identities that the client has added.
     pub(super) identity_bytes: usize,
     pub(super) restored: Restored,
-    /// Its session, from the connect request on.
+    /// The session id, set by the connect request.
     pub(super) session: Option<i64>,
-    /// The latest transaction that its session has heard of, or will before the next answer.
+    /// The highest zxid that the client has seen, or will see before the next response.
     pub(super) seen_zxid: i64,
-    /// What it has asked the cluster for: xid, kind and path. What it has sent since waits.
+    /// The xid, opcode and path of the admin request in flight. Later frames wait in `deferred_frames`.
     pub(super) asked: Option<(i32, i32, String)>,
     pub(super) later: VecDeque<Vec<u8>>,
     pub(super) received: u64,
@@ -80,86 +79,85 @@ pub(super) struct Client {
     pub(super) since_ms: i64,
 }
 
-/// What there is to count of a tree.
+/// Statistics of the tree, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Nodes.
     pub nodes: usize,
-    /// What they take in memory, about. Bytes.
+    /// The estimated memory of the nodes.
     pub bytes: usize,
-    /// Sessions.
     pub sessions: usize,
-    /// Nodes that end with their session.
+    /// The number of ephemeral nodes.
     pub ephemeral: usize,
-    /// Watches.
     pub watches: usize,
-    /// Requests that came since the tree was read.
+    /// Requests received since the tree was loaded.
     pub requests: u64,
 }
 
-/// What is said to a client when the records of the decision are there.
+/// A response that enters the outbox once the records of its decision are appended.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) connection: ConnectionId,
-    /// What it depends on.
+    /// The zxid that must be committed before the response is sent.
     zxid: i64,
     frame: Vec<u8>,
     is_last: bool,
 }
 
-/// The tree of znodes, with its sessions and whoever is connected.
+/// The znode tree, with its sessions and connections.
 ///
-/// What must survive changes in [`Coordinator::replay`] only; see [`coord_base::coordinator`].
+/// Persistent state changes only in [`Coordinator::replay`]; see [`coord_base::coordinator`].
 #[derive(Debug)]
 pub struct ZnodeCoordinator {
     pub(super) settings: Rc<ZnodeSettings>,
     pub(super) tree: Tree,
     pub(super) lists: SharedLists,
-    /// What the paths of ephemeral, container and TTL nodes take in their indexes.
+    /// The memory of the path indexes of ephemeral, container and TTL nodes.
     pub(super) indexed_bytes: usize,
-    /// The sum over all sessions.
+    /// The memory of the staged topic configs of all sessions.
     pub(super) staged_bytes: usize,
-    /// The sum over all clients.
+    /// The memory of the identities of all clients.
     pub(super) identity_bytes: usize,
     pub(super) reserve: Reserve,
     pub(super) quotas: Quotas,
-    /// What passwords are made with; none before the first session.
+    /// The stored key from which session passwords are derived; `None` before the first session.
     pub(super) secret: Option<[u8; SECRET_BYTES]>,
-    /// What they are made with then.
+    /// Replaces `secret` when a session opens while no other exists.
     pub(super) spare_secret: [u8; SECRET_BYTES],
     pub(super) sessions: BTreeMap<i64, Session>,
     pub(super) clients: BTreeMap<ConnectionId, Client>,
     pub(super) received: u64,
-    /// For four-letter words.
+    /// Packet counters, for four-letter words.
     pub(super) packets: BTreeMap<Server, Packets>,
     pub(super) watches: Watches,
     pub(super) outbox: Outbox,
     pub(super) pending: Vec<Pending>,
-    /// A session that has a connection as soon as its record is there.
+    /// A session to attach to its connection once the decision's records are replayed.
     pub(super) opened: Option<(i64, ConnectionId)>,
-    /// Connections that wait to hear that they have their session, each with the zxid that this depends on. Until then clients send nothing.
+    /// Connections that await their connect response, each with the zxid that it depends on. Clients send no
+    /// pings until then.
     pub(super) welcomed: BTreeMap<ConnectionId, i64>,
     pub(super) timers: Timers<Timer>,
-    /// Nodes that go by themselves.
+    /// The paths of container and TTL nodes.
     pub(super) passing: BTreeSet<Rc<str>>,
-    /// The broker's own topics.
+    /// The cluster's metadata as virtual znodes.
     pub(super) view: View,
-    /// What clients have asked of the cluster, for the shell.
+    /// Admin requests for the shell to execute.
     pub(super) asked: Vec<(ConnectionId, Asked)>,
     /// The offset that the next record gets.
     next_offset: i64,
-    /// Whether others have to agree before anything is committed.
+    /// Whether commits need acknowledgements from other replicas.
     pub(super) is_replicated: bool,
-    /// The zxid of the transaction that is replayed.
+    /// The zxid of the transaction being replayed.
     replaying: i64,
-    /// The zxid of the last change of an ACL: what is allowed depends on it.
+    /// The zxid of the last ACL change, on which permission checks depend.
     pub(super) acl_changed: i64,
     pub(super) now: Now,
     is_loaded: bool,
 }
 
 impl ZnodeCoordinator {
-    /// An empty tree. `secret` are random bytes: passwords of sessions are made with them if there is no tree yet.
+    /// Creates an empty tree. `secret` must be random. Session passwords are derived from it, unless sessions
+    /// that use a stored secret exist.
     pub fn new(settings: Rc<ZnodeSettings>, secret: [u8; SECRET_BYTES]) -> Self {
         let open: AclList = Rc::new(vec![Acl::OPEN]);
         let readable: AclList = Rc::new(vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);
@@ -215,29 +213,30 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// To be called before each decision: where its records go, and whether other brokers have to have them before they count.
+    /// Sets the log end offset, and whether the partition has other replicas. Call it before each decision.
     pub fn prepare(&mut self, next_offset: i64, is_replicated: bool) {
         self.next_offset = next_offset;
         self.is_replicated = is_replicated;
     }
 
-    /// To be called before each decision: whether the cluster enforces Kafka's ACLs at present.
+    /// Sets whether the cluster currently enforces Kafka ACLs. Call it before each decision.
     pub fn set_acls_enforced(&mut self, are_enforced: bool) {
         self.view.set_protected(are_enforced || self.settings.protects_kafka);
     }
 
-    /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used twice.
+    /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used
+    /// twice.
     pub(super) fn begin(&mut self) -> i64 {
         self.replaying = self.next_offset + 1;
         self.replaying
     }
 
-    /// The greatest zxid that anybody can have heard of.
+    /// The highest zxid that any client can have seen.
     pub(super) fn last_zxid(&self) -> i64 {
         self.next_offset
     }
 
-    /// The records below this offset cannot be lost any more.
+    /// Releases the responses and events whose records are below `high_watermark`.
     pub fn committed(&mut self, high_watermark: i64, now: Now) {
         self.advance_clock(now);
         self.outbox.commit(high_watermark, now.monotonic);
@@ -249,7 +248,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// To be called after each decision, when its records are replayed: its answers count.
+    /// Moves the pending responses to the outbox. Call it after each decision, once its records are replayed.
     pub fn settle(&mut self) {
         if let Some((id, connection)) = self.opened.take()
             && let Some(session) = self.sessions.get_mut(&id)
@@ -273,12 +272,12 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// What may leave.
+    /// Takes the frames that are ready to send.
     pub fn deliveries(&mut self) -> BTreeMap<ConnectionId, Delivery> {
         self.outbox.take()
     }
 
-    /// Whether somebody waits for records to be committed.
+    /// Whether any connection waits for records to be committed.
     pub fn awaits_commit(&self) -> bool {
         self.outbox.is_waiting()
     }
@@ -289,12 +288,12 @@ impl ZnodeCoordinator {
             && self.tree.data_bytes() == 0
     }
 
-    /// What clients have asked of the cluster: [`ZnodeCoordinator::answered`] takes the answers.
+    /// Takes the queued admin requests. Their results go to [`ZnodeCoordinator::on_admin_response`].
     pub fn take_asked(&mut self) -> Vec<(ConnectionId, Asked)> {
         std::mem::take(&mut self.asked)
     }
 
-    /// Answers a request when the decision's records are there. `zxid` is what the answer depends on.
+    /// Queues a response, to be sent once `zxid` is committed.
     pub(super) fn answer(
         &mut self,
         connection: ConnectionId,
@@ -306,24 +305,27 @@ impl ZnodeCoordinator {
         self.answer_with(connection, zxid, frame, false);
     }
 
-    /// The zxid in the header of an answer that depends on `zxid`. It never goes back for a session: its watches go on from there on the next connection.
+    /// The header zxid for a response that depends on `zxid`. It never decreases within a session, because
+    /// the client restores its watches from it after reconnecting.
     pub(super) fn zxid_for(&self, connection: ConnectionId, zxid: i64) -> i64 {
         let seen = self.clients.get(&connection).map_or(0, |client| client.seen_zxid);
         zxid.max(seen).max(self.outbox.committed())
     }
 
-    /// As [`ZnodeCoordinator::answer`], with a frame that is written already. The connection ends behind it if it is the last.
+    /// Like [`ZnodeCoordinator::respond`], for an encoded frame. If `is_last`, the connection is closed after
+    /// it.
     pub(super) fn answer_with(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, is_last: bool) {
         self.pending.push(Pending { connection, zxid, frame, is_last });
     }
 
-    /// Closes a connection after what it was told; the client comes back by itself. Requests that are still on their way from there are not carried out.
+    /// Closes a connection after its queued frames; the client will reconnect. Its requests that are still in
+    /// flight are ignored.
     pub(super) fn close(&mut self, connection: ConnectionId) {
         self.forget(connection);
         self.outbox.end(connection, 0);
     }
 
-    /// Tells those who watch a node of a change, and may read it.
+    /// Sends an event to the watchers of a node that may read it.
     fn tell(&mut self, path: &str, kind: EventKind, zxid: i64, acl: &[Acl<'_>]) {
         let hearing = self.watches.fire(path, kind);
         if hearing.is_empty() {
@@ -338,7 +340,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// The cluster's metadata are these now. Whoever watches what they show hears of changes.
+    /// Updates the view to new cluster metadata, and fires the watches on virtual nodes that changed.
     pub fn metadata_changed(&mut self, image: &Rc<coord_metadata::MetadataImage>, controller: i32) -> Output {
         if !self.view.is_news(image, controller) {
             return Output::default();
@@ -361,13 +363,12 @@ impl ZnodeCoordinator {
         Output { records: vec![self.view.seen()], ..Output::default() }
     }
 
-    /// Tells one client of something that it has missed.
+    /// Sends one client an event that it missed while disconnected.
     pub(super) fn tell_one(&mut self, connection: ConnectionId, path: &str, kind: EventKind) {
         let zxid = self.last_zxid();
         self.outbox.event(connection, zxid, event_frame(path, kind, zxid));
     }
 
-    /// Adds a watch.
     pub(super) fn watch(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) {
         if self.view.is_shown(path) || self.view.is_shared(path) || path == "/" {
             self.view.follow();
@@ -375,7 +376,6 @@ impl ZnodeCoordinator {
         self.watches.add(path, connection, kinds);
     }
 
-    /// Figures of this moment.
     pub fn figures(&self) -> Figures {
         Figures {
             nodes: self.tree.count(),
@@ -455,7 +455,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// Everything that a load leaves to be worked out from the whole tree.
+    /// Rebuilds the state that is derived from the whole tree, after loading.
     fn index(&mut self) {
         self.tree.forget_unknown();
         let mut limits = Vec::new();
@@ -470,13 +470,13 @@ impl ZnodeCoordinator {
         });
         limits.iter().for_each(|path| self.quotas.changed(&self.tree, path, None, Some(0)));
         for (id, path) in ephemeral {
-            // A session that was ending when its leader was lost goes on to end.
+            // Finish closing a session whose removal was interrupted by a leader change.
             let session = self.sessions.entry(id).or_insert_with(|| Session::new(ENDING));
             session.ephemeral.insert(path);
         }
     }
 
-    /// All sessions have their whole timeout from now on: nobody has listened to them.
+    /// Restarts the timeouts of all sessions, after a period in which their pings could not be received.
     fn begin_sessions_anew(&mut self) {
         if self.settings.planted.has(PlantedBug::SessionsNotRenewed) {
             return;
@@ -487,7 +487,7 @@ impl ZnodeCoordinator {
     }
 
     pub(super) fn advance_clock(&mut self, now: Now) {
-        debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
+        debug_assert!(now.monotonic >= self.now.monotonic, "the monotonic clock never goes back");
         self.now = now;
     }
 }
@@ -498,13 +498,13 @@ impl Session {
     }
 }
 
-/// What a node takes in the index of its session, or in that of containers and TTL nodes. Bytes.
+/// The memory of a node's entry in the index of its session, or in that of container and TTL nodes.
 pub(super) fn index_bytes(path: &str, lifetime: Lifetime) -> usize {
     const ENTRY_BYTES: usize = 48;
     if lifetime == Lifetime::Persistent { 0 } else { ENTRY_BYTES + path.len() }
 }
 
-/// An event with its header.
+/// Encodes a watch event with its header.
 fn event_frame(path: &str, kind: EventKind, zxid: i64) -> Vec<u8> {
     let mut writer = Writer::frame();
     ReplyHeader { xid: xid::EVENT, zxid, error: ErrorCode::OK }.write(&mut writer);
@@ -512,7 +512,7 @@ fn event_frame(path: &str, kind: EventKind, zxid: i64) -> Vec<u8> {
     writer.into_frame()
 }
 
-/// An answer with its header.
+/// Encodes a response with its header.
 pub(super) fn answer_frame(xid: i32, zxid: i64, reply: &Result<Reply<'_>, ErrorCode>) -> Vec<u8> {
     let mut writer = Writer::frame();
     let error = reply.as_ref().err().copied().unwrap_or(ErrorCode::OK);
@@ -561,7 +561,7 @@ impl Coordinator for ZnodeCoordinator {
         self.advance_clock(now);
         self.index();
         self.is_loaded = true;
-        // What was read last may not be safe yet, and anything may depend on it.
+        // The tail of the log may be uncommitted, and any response may depend on it.
         self.acl_changed = self.last_zxid();
         self.begin_sessions_anew();
         if !self.passing.is_empty() {
@@ -570,7 +570,8 @@ impl Coordinator for ZnodeCoordinator {
         if self.sessions.is_empty() {
             return Output::default();
         }
-        // The cluster may have changed in between, and clients that come back ask for what has changed since.
+        // The metadata may have changed during the failover. A new zxid fires the watches that reconnecting
+        // clients restore.
         let zxid = self.begin();
         self.view.changed(zxid);
         Output { records: vec![self.view.seen()], ..Output::default() }
@@ -599,7 +600,7 @@ impl Coordinator for ZnodeCoordinator {
     fn append_refused(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
         self.advance_clock(now);
         self.opened = None;
-        // Clients take that for the loss of a connection, and try again.
+        // Clients treat this as a connection loss, and retry.
         for pending in std::mem::take(&mut self.pending) {
             self.close(pending.connection);
         }

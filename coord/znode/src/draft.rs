@@ -1,4 +1,5 @@
-//! A transaction while it is decided: what it has changed so far, over the tree as it is. Its records count when all of it has succeeded.
+//! The staged changes of a transaction, as an overlay on the tree. Its records are appended only if all
+//! operations succeed.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,18 +18,17 @@ pub struct Draft<'t> {
     tree: &'t Tree,
     /// The transaction's zxid.
     pub zxid: i64,
-    /// The time that its changes get, ms since 1970.
+    /// The timestamp of the changes, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     nodes: BTreeMap<Rc<str>, Option<NodeState>>,
     families: BTreeMap<Rc<str>, (Family, usize)>,
-    /// What it comes to, in the order of its operations.
+    /// The resulting records, in operation order.
     pub records: Vec<ZnodeRecord>,
-    /// What the access control lists in them take. Bytes.
+    /// The total size of the ACLs in `records`.
     pub acl_bytes: usize,
 }
 
 impl<'t> Draft<'t> {
-    /// Nothing is changed yet.
     pub fn new(tree: &'t Tree, zxid: i64, now_ms: i64) -> Self {
         Draft {
             tree,
@@ -41,7 +41,7 @@ impl<'t> Draft<'t> {
         }
     }
 
-    /// A node as the transaction sees it.
+    /// Returns a node, including the changes staged so far.
     pub fn node(&self, path: &str) -> Option<NodeState<&[u8]>> {
         match self.nodes.get(path) {
             Some(changed) => changed.as_ref().map(NodeState::borrowed),
@@ -49,19 +49,18 @@ impl<'t> Draft<'t> {
         }
     }
 
-    /// The changes of a node's children, and how many children it has.
+    /// Returns a node's `ChildStats` and its number of children.
     pub fn family(&self, path: &str) -> (Family, usize) {
         let of_tree = || self.tree.get(path).map(|node| (node.family(), node.child_count()));
         self.families.get(path).copied().or_else(of_tree).unwrap_or_default()
     }
 
-    /// What a client is told of a node.
     pub fn stat(&self, path: &str) -> Option<Stat> {
         let (family, children) = self.family(path);
         self.node(path).map(|node| node.stat(family, children))
     }
 
-    /// Creates a node below one that is there.
+    /// Creates a node under an existing parent.
     pub fn create(&mut self, path: &str, state: NodeState) {
         self.create_counting(path, state, 1);
     }
@@ -74,7 +73,8 @@ impl<'t> Draft<'t> {
         self.change_parent(&path, 1, creations);
     }
 
-    /// Advances a node's sequence counter to `creations`. It never goes back, or sequential names would repeat.
+    /// Advances a node's sequence counter to `creations`. It never goes back, or sequential names would
+    /// repeat.
     pub fn raise_creations(&mut self, path: &str, creations: i32) {
         let (family, children) = self.family(path);
         if creations.cast_unsigned() > family.creations.cast_unsigned() {
@@ -84,7 +84,6 @@ impl<'t> Draft<'t> {
         }
     }
 
-    /// Changes a node.
     pub fn set(&mut self, path: &str, state: NodeState) {
         self.change(path.into(), Some(state));
     }

@@ -1,26 +1,28 @@
-//! ZooKeeper's tree of znodes, for its clients: sessions, watches, ephemeral and sequential nodes, and the broker's own topics among them.
+//! A ZooKeeper-compatible znode tree: sessions, watches, ephemeral and sequential nodes, and a view of the
+//! cluster's metadata.
 //!
-//! The tree is the state of one partition, `__znodes`, hosted as groups are: see [`coord_base::coordinator`].
+//! The tree is the state of one partition, `__znodes`, and is hosted like a group coordinator: see
+//! [`coord_base::coordinator`].
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`coordinator`] | [`ZnodeCoordinator`]: replay, timers, who is connected |
-//! | [`session`] | how sessions begin, go on and end |
-//! | [`request`] | requests of clients |
-//! | [`read`], [`write`](mod@write) | what they read and change |
-//! | `restore` | nodes that are imported with their metadata |
-//! | [`draft`] | a transaction while it is decided |
+//! | [`coordinator`] | [`ZnodeCoordinator`]: replay, timers, connections |
+//! | [`session`] | opening, resuming, closing and expiring sessions |
+//! | [`request`] | dispatch of client requests |
+//! | [`read`], [`write`](mod@write) | read and write operations |
+//! | `restore` | import of nodes with their metadata |
+//! | [`draft`] | the staged changes of a transaction |
 //! | [`tree`], [`node`], `packed`, [`path`] | the nodes |
 //! | [`record`] | the records of the partition |
-//! | [`watches`] | who wants to hear of what |
-//! | [`outbox`] | what clients are told, in order, when it is safe |
-//! | [`access`], [`quota`], `limits`, [`settings`] | what is allowed |
-//! | [`kafka`] | the broker's own topics as znodes |
+//! | [`watches`] | watches by path and by connection |
+//! | [`outbox`] | responses and events, queued in order until their records are committed |
+//! | [`access`], [`quota`], `limits`, [`settings`] | ACLs, quotas, resource limits and settings |
+//! | [`kafka`] | the cluster's metadata as virtual znodes |
 //! | `check` | the invariants |
-//! | [`words`] | the answers to four-letter words |
+//! | [`words`] | responses to four-letter words |
 //!
-//! Writes and `sync` are linearizable. Reads are, too, unless the leader was replaced without knowing it yet. Nobody hears of a change before it is committed, and everybody hears of an event before
-//! they can read what it is about.
+//! Writes and `sync` are linearizable. Reads are too, except on a stale leader. No client observes a change
+//! before it is committed, and a client receives a watch event before it can read the change that caused it.
 
 pub mod access;
 mod check;

@@ -1,4 +1,4 @@
-//! One node: what a record says of it, and what follows from its place in the tree.
+//! The stored state of a znode, and the `Stat` derived from it.
 
 use std::rc::Rc;
 
@@ -7,54 +7,52 @@ use protocol::zookeeper::{Acl, Stat};
 /// How long a node lives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Lifetime {
-    /// Until it is deleted.
+    /// Exists until it is deleted.
     #[default]
     Persistent,
-    /// As long as this session.
+    /// Ephemeral: deleted when the session with this id ends.
     Session(i64),
-    /// Until it has had children and has none any more.
+    /// Deleted after its last child has been deleted.
     Container,
-    /// Until it was not changed for so many ms, and has no children.
+    /// Deleted when it has no children and has been unmodified for this many milliseconds.
     TimeToLive(i64),
 }
 
-/// Who may do what with a node. Nodes with the same list share it.
+/// The ACL of a node. Nodes with equal ACLs share one allocation.
 pub type AclList = Rc<Vec<Acl<'static>>>;
 
-/// A node without its children: what its record says.
+/// The state in a node's record, which excludes its children.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeState<Data = Rc<[u8]>> {
-    /// Its data; absent and empty differ.
+    /// ZooKeeper distinguishes null data from empty data.
     pub data: Option<Data>,
-    /// Who may do what.
     pub acl: AclList,
-    /// The zxid that created it.
+    /// The zxid of the node's creation.
     pub created: i64,
-    /// The zxid that changed its data last.
+    /// The zxid of the last data change.
     pub modified: i64,
-    /// When it was created, ms since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: i64,
-    /// When its data were changed last, ms since 1970.
+    /// The time of the last data change, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
-    /// How often its data were changed.
+    /// The number of data changes.
     pub version: i32,
-    /// How often its ACL was changed.
+    /// The number of ACL changes.
     pub acl_version: i32,
-    /// How long it lives.
     pub lifetime: Lifetime,
 }
 
-/// What a record says of the changes of a node's children.
+/// Tracks the changes to a node's children. It is stored in a separate record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Family {
-    /// The zxid that created or deleted a child last.
+    /// The zxid of the last creation or deletion of a child.
     pub changed: i64,
-    /// How many children were ever created: sequential names take their numbers from it.
+    /// The number of children ever created, which numbers sequential nodes.
     pub creations: i32,
 }
 
 impl<Data: AsRef<[u8]>> NodeState<Data> {
-    /// The same with other data.
+    /// Returns a copy with the data replaced.
     pub fn with_data<Other>(&self, data: Option<Other>) -> NodeState<Other> {
         let NodeState { created, modified, created_ms, modified_ms, version, acl_version, lifetime, .. } =
             *self;
@@ -62,12 +60,12 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
         NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime }
     }
 
-    /// The same with data that it does not own.
+    /// Returns a copy that borrows the data.
     pub fn borrowed(&self) -> NodeState<&[u8]> {
         self.with_data(self.data.as_ref().map(Data::as_ref))
     }
 
-    /// What a client is told, for a node with such children.
+    /// Builds the `Stat` of a node with `children` children.
     pub fn stat(&self, family: Family, children: usize) -> Stat {
         let children = i32::try_from(children).unwrap_or(i32::MAX);
         Stat {
@@ -76,7 +74,7 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
             ctime: self.created_ms,
             mtime: self.modified_ms,
             version: self.version,
-            // Deletions count, too: as ZooKeeper works it out from the creations.
+            // Creations plus deletions, derived from the creations as in ZooKeeper.
             cversion: family.creations.wrapping_mul(2).wrapping_sub(children),
             aversion: self.acl_version,
             ephemeral_owner: match self.lifetime {
@@ -89,7 +87,6 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
         }
     }
 
-    /// The length of its data.
     pub fn data_bytes(&self) -> usize {
         self.data.as_ref().map_or(0, |data| data.as_ref().len())
     }

@@ -1,6 +1,7 @@
-//! What clients are told, in order, and not before it cannot be lost any more.
+//! Holds responses and watch events, in order, until their records are committed.
 //!
-//! Each connection has a queue. Its front leaves when everything up to the zxid that it depends on is committed; what stands behind it waits, whatever it depends on.
+//! Each connection has a queue. Its first item is released when the zxid that it depends on is committed.
+//! Later items wait behind it, regardless of their own zxids.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,14 +9,13 @@ use storage::clock::MonotonicMs;
 
 use super::watches::ConnectionId;
 
-/// Something for one connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Item {
-    /// An answer, and when its request came.
+    /// A response, with the arrival time of its request.
     Answer(Vec<u8>, MonotonicMs),
-    /// Something that the client has not asked for.
+    /// A watch event.
     Event(Vec<u8>),
-    /// The connection ends.
+    /// Closes the connection.
     End,
 }
 
@@ -28,37 +28,34 @@ impl Item {
     }
 }
 
-/// What waits for one connection, each with the zxid that it depends on.
+/// The queued items of one connection, each with the zxid that it depends on.
 #[derive(Debug)]
 struct Queue {
     items: VecDeque<(i64, Item)>,
     bytes: usize,
 }
 
-/// What may leave for one connection.
+/// The data that is ready to send to one connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// Whole frames.
     pub bytes: Vec<u8>,
-    /// How many of them are answers.
+    /// The number of frames that are responses.
     pub answers: usize,
-    /// Whether the connection ends behind them.
+    /// Whether to close the connection after these frames.
     pub is_end: bool,
 }
 
-/// How long clients waited for answers, ms.
+/// Response latency statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Latencies {
-    /// The shortest.
     pub min_ms: i64,
-    /// The longest.
     pub max_ms: i64,
     sum_ms: i64,
     count: i64,
 }
 
 impl Latencies {
-    /// The mean.
     pub fn average_ms(&self) -> f64 {
         self.sum_ms as f64 / self.count.max(1) as f64
     }
@@ -74,53 +71,53 @@ impl Latencies {
 /// The queues of all connections.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// Everything up to this zxid is safe.
+    /// The highest committed zxid.
     committed: i64,
     queues: BTreeMap<ConnectionId, Queue>,
-    /// Connections whose front waits, by what it waits for.
+    /// Connections with a queue, ordered by the zxid of its first item.
     waiting: BTreeSet<(i64, ConnectionId)>,
     ready: BTreeMap<ConnectionId, Delivery>,
     /// Bytes in `queues`.
     queued_bytes: usize,
     /// Bytes in `ready`.
     ready_bytes: usize,
-    /// How long answers took since somebody has asked to count anew.
+    /// Response latencies since the last `srst`.
     pub latencies: Latencies,
 }
 
 impl Outbox {
-    /// Everything up to this zxid is safe.
+    /// The highest committed zxid.
     pub fn committed(&self) -> i64 {
         self.committed
     }
 
-    /// Connections that wait for a commit.
+    /// The number of connections that wait for a commit.
     pub fn waiting_connections(&self) -> usize {
         self.queues.len()
     }
 
-    /// How much all connections have yet to be given.
+    /// The unsent bytes of all connections.
     pub fn bytes(&self) -> usize {
         self.queued_bytes + self.ready_bytes
     }
 
-    /// How much a connection has yet to be given.
+    /// The unsent bytes of one connection.
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         self.queues.get(&connection).map_or(0, |queue| queue.bytes)
             + self.ready.get(&connection).map_or(0, |delivery| delivery.bytes.len())
     }
 
-    /// An answer that depends on everything up to `zxid`, to a request that came at `now`.
+    /// Queues a response that depends on `zxid`, to a request that arrived at `now`.
     pub fn answer(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, now: MonotonicMs) {
         self.push(connection, zxid, Item::Answer(frame, now));
     }
 
-    /// An event that tells of the change `zxid`.
+    /// Queues a watch event for the change at `zxid`.
     pub fn event(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>) {
         self.push(connection, zxid, Item::Event(frame));
     }
 
-    /// The connection ends after everything that it was told.
+    /// Closes the connection after its queued items.
     pub fn end(&mut self, connection: ConnectionId, zxid: i64) {
         self.push(connection, zxid, Item::End);
     }
@@ -142,7 +139,7 @@ impl Outbox {
         }
     }
 
-    /// Forgets what a connection was to be told.
+    /// Discards the unsent items of a connection.
     pub fn disconnected(&mut self, connection: ConnectionId) {
         if let Some(queue) = self.queues.remove(&connection)
             && let Some((zxid, _)) = queue.items.front()
@@ -153,14 +150,14 @@ impl Outbox {
         self.ready_bytes -= self.ready.remove(&connection).map_or(0, |delivery| delivery.bytes.len());
     }
 
-    /// Everything up to this zxid is safe now.
+    /// Advances the committed zxid, and releases the items that waited for it.
     pub fn commit(&mut self, zxid: i64, now: MonotonicMs) {
         self.committed = self.committed.max(zxid);
         while let Some((_, connection)) =
             self.waiting.first().copied().filter(|(zxid, _)| *zxid <= self.committed)
         {
             self.waiting.pop_first();
-            let queue = self.queues.get_mut(&connection).expect("who waits has a queue");
+            let queue = self.queues.get_mut(&connection).expect("a waiting connection has a queue");
             let delivery = self.ready.entry(connection).or_default();
             while let Some((_, item)) = queue.items.pop_front_if(|(zxid, _)| *zxid <= self.committed) {
                 if let Item::Answer(_, received) = &item {
@@ -181,18 +178,18 @@ impl Outbox {
         }
     }
 
-    /// What may leave.
+    /// Takes the data that is ready to send.
     pub fn take(&mut self) -> BTreeMap<ConnectionId, Delivery> {
         self.ready_bytes = 0;
         std::mem::take(&mut self.ready)
     }
 
-    /// Whether nothing may leave.
+    /// Whether no data is ready to send.
     pub fn is_empty(&self) -> bool {
         self.ready.is_empty()
     }
 
-    /// Whether something waits for a commit.
+    /// Whether any item waits for a commit.
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -213,11 +210,11 @@ impl Outbox {
 }
 
 impl Delivery {
-    /// Returns by how many bytes it has grown.
+    /// Appends an item, and returns the number of bytes added.
     fn add(&mut self, item: Item) -> usize {
         let before = self.bytes.len();
         match item {
-            // Nobody reads what comes behind the end.
+            // Items after the close are dropped.
             _ if self.is_end => {}
             Item::Answer(frame, _) => {
                 self.answers += 1;

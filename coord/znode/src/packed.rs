@@ -1,4 +1,4 @@
-//! A node as the tree keeps it: name, numbers and data in one block of memory, the numbers as short as they can be.
+//! The compact in-memory form of a node: its name, varint-encoded fields and data in a single allocation.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -10,11 +10,11 @@ use protocol::wire::Decoder;
 use super::access::counted_bytes;
 use super::node::{AclList, Lifetime, NodeState};
 
-/// What a node takes beside its block: its place among its siblings, and what the allocator adds. Bytes.
+/// The memory of a node in addition to its block: its entry in the parent's set, and allocator overhead.
 const OVERHEAD_BYTES: usize = 56;
-const WRITTEN_HERE: &str = "only `Packed::new` makes these bytes";
+const WRITTEN_HERE: &str = "the block was encoded by `PackedNode::new`";
 
-/// See the module. Nodes are ordered and compared by their names alone.
+/// An encoded node. Nodes are ordered and compared by name only.
 #[derive(Debug, Clone)]
 pub(super) struct Packed {
     block: Box<[u8]>,
@@ -22,7 +22,8 @@ pub(super) struct Packed {
 }
 
 impl Packed {
-    /// `scratch` is where the block is put together: one that was cut to size would leave a hole behind.
+    /// Encodes the header in `scratch`, so that the block is allocated at its exact size. Shrinking it would
+    /// fragment the heap.
     pub fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
         let (kind, of_kind) = match state.lifetime {
             Lifetime::Persistent => (0, 0),
@@ -75,12 +76,12 @@ impl Packed {
         }
     }
 
-    /// What it takes in memory, about.
+    /// The estimated memory usage.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.block.len() + counted_bytes(&self.acl)
     }
 
-    /// The name, and what follows it.
+    /// Splits the block into the name and the remainder.
     fn split(&self) -> (&[u8], &[u8]) {
         let mut rest = Decoder::new(&self.block);
         let length = rest.varint().expect(WRITTEN_HERE);

@@ -1,25 +1,24 @@
-//! Paths of nodes.
+//! Validation and manipulation of znode paths.
 
-/// How deep the tree may be: paths with more names are refused.
+/// The maximum number of components in a path.
 pub const NAMES_MAX: usize = 1_000;
 
-/// Nodes that exist from the start, and cannot be deleted.
+/// The parent of the built-in quota and config nodes. Built-in nodes cannot be deleted.
 pub const ZOOKEEPER: &str = "/zookeeper";
-/// Below it stand the quotas, see [`super::quota`].
+/// The root of the quota nodes; see [`super::quota`].
 pub const QUOTA: &str = "/zookeeper/quota";
-/// The members of an ensemble; empty here.
+/// ZooKeeper lists the members of its ensemble in this node. The broker leaves it empty.
 pub const CONFIG: &str = "/zookeeper/config";
 
 /// The nodes of an empty tree.
 pub const BUILT_IN: [&str; 4] = ["/", ZOOKEEPER, QUOTA, CONFIG];
 
-/// Whether the node exists from the start.
 pub fn is_built_in(path: &str) -> bool {
     BUILT_IN.contains(&path)
 }
 
-/// Whether a path may be used, by ZooKeeper's rules (`PathUtils.validatePath`): it begins with a slash, has no empty names, no `.` and `..`, and no
-/// characters that cannot be printed.
+/// Whether a path is valid by ZooKeeper's rules (`PathUtils.validatePath`): it begins with a slash, and has
+/// no empty, `.` or `..` components and no unprintable characters.
 pub fn is_valid(path: &str) -> bool {
     let Some(names) = path.strip_prefix('/') else { return false };
     if names.is_empty() {
@@ -33,7 +32,7 @@ pub fn is_valid(path: &str) -> bool {
     })
 }
 
-/// The path of the node above, and the node's name; none for the root and for what does not begin with a slash.
+/// Splits a path into its parent's path and its name. Returns `None` for the root and for relative paths.
 pub fn split(path: &str) -> Option<(&str, &str)> {
     let at = path.rfind('/')?;
     let name = &path[at + 1..];
@@ -43,7 +42,7 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((if at == 0 { "/" } else { &path[..at] }, name))
 }
 
-/// The node's path and those of all above it, from below.
+/// Iterates over the path and its ancestors, ending with the root.
 pub fn upwards(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| split(path).map(|(parent, _)| parent))
 }

@@ -1,8 +1,10 @@
-//! Quotas as ZooKeeper's `setquota` makes them: `/zookeeper/quota/PATH/zookeeper_limits` says how many nodes and bytes there may be at PATH and below it.
+//! Quotas as created by ZooKeeper's `setquota`: `/zookeeper/quota/PATH/zookeeper_limits` limits the nodes and
+//! bytes in the subtree at PATH.
 //!
-//! The limits are text: `count=5,bytes=1000=;byteHardLimit=2000;countHardLimit=-1`, all of them optional; -1 is no limit. ZooKeeper's tools write the second `=` behind `bytes`
-//! for readers who know no hard limits. Soft limits are for whoever looks at
-//! `zookeeper_stats`; hard ones are refused if quotas are enforced.
+//! The limits are text: `count=5,bytes=1000=;byteHardLimit=2000;countHardLimit=-1`. All fields are optional,
+//! and -1 means unlimited. ZooKeeper's tools write the second `=` after `bytes` for readers that predate hard
+//! limits. Soft limits are informational, for comparison with `zookeeper_stats`. Writes that exceed a hard
+//! limit are rejected if quotas are enforced.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use super::tree::Tree;
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// What a part of the tree may have, and has.
+/// The hard limits and the usage of a subtree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Quota {
     count_max: i64,
@@ -23,7 +25,7 @@ struct Quota {
     bytes: i64,
 }
 
-/// All quotas, by the path that each is for.
+/// All quotas, by the path of their subtree.
 #[derive(Debug, Default)]
 pub struct Quotas {
     by_path: BTreeMap<Box<str>, Quota>,
@@ -32,7 +34,7 @@ pub struct Quotas {
     path_bytes: usize,
 }
 
-/// What the text of the limits allows at most.
+/// Parses the hard limits on nodes and on bytes.
 fn hard_limits(text: &str) -> (i64, i64) {
     let value = |wanted: &str| {
         let mut fields = text.split([',', ';']).map(|field| field.split('=').map(str::trim));
@@ -43,7 +45,7 @@ fn hard_limits(text: &str) -> (i64, i64) {
     (value("countHardLimit"), value("byteHardLimit"))
 }
 
-/// Nodes and bytes of data at a path and below it.
+/// The node count and data bytes of the subtree at `path`.
 fn usage(tree: &Tree, path: &str) -> (i64, i64) {
     let (mut count, mut bytes) = (0, 0);
     tree.walk(path, &mut |path, node| {
@@ -56,17 +58,17 @@ fn usage(tree: &Tree, path: &str) -> (i64, i64) {
 }
 
 impl Quotas {
-    /// None yet. Only those that are enforced refuse anything.
+    /// Unless `is_enforced`, quotas only track usage.
     pub fn new(is_enforced: bool) -> Self {
         Quotas { by_path: BTreeMap::new(), is_enforced, path_bytes: 0 }
     }
 
-    /// What they take in memory, approximately. Bytes.
+    /// The estimated memory usage.
     pub fn bytes(&self) -> usize {
         self.path_bytes + self.by_path.len() * size_of::<(Box<str>, Quota)>()
     }
 
-    /// Panics unless each quota counts what the tree has below its path.
+    /// Asserts that the usage of each quota matches its subtree.
     pub(super) fn check_usage(&self, tree: &Tree) {
         for (path, quota) in &self.by_path {
             assert_eq!((quota.count, quota.bytes), usage(tree, path), "usage of the quota of {path}");
@@ -74,13 +76,14 @@ impl Quotas {
         assert_eq!(self.path_bytes, self.by_path.keys().map(|path| path.len()).sum::<usize>());
     }
 
-    /// The path that a node of limits is for.
+    /// If `path` is a quota node called `name`, returns the path of the subtree that it applies to.
     fn limited<'p>(path: &'p str, name: &str) -> Option<&'p str> {
         let limited = path.strip_prefix(path::QUOTA)?.strip_suffix(name)?.strip_suffix('/')?;
         Some(if limited.is_empty() { "/" } else { limited })
     }
 
-    /// A node has changed, from so many bytes to so many; none: it is not there.
+    /// Updates limits or usage after a node has changed. `previous` and `current` are its data sizes, or
+    /// `None` if it does not exist.
     pub fn changed(&mut self, tree: &Tree, path: &str, former: Option<usize>, current: Option<usize>) {
         if let Some(limited) = Self::limited(path, LIMITS) {
             return self.set(tree, limited, path);
@@ -115,10 +118,10 @@ impl Quotas {
         self.by_path.insert(limited.into(), Quota { count_max, bytes_max, count, bytes });
     }
 
-    /// Whether so many nodes and bytes more are allowed at a path.
+    /// Checks whether `count` nodes and `bytes` bytes may be added at a path.
     ///
     /// # Errors
-    /// They are not.
+    /// QUOTA_EXCEEDED if that would exceed a hard limit.
     pub fn check(&self, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
         if !self.is_enforced || self.by_path.is_empty() {
             return Ok(());
@@ -132,7 +135,7 @@ impl Quotas {
         if path::upwards(path).any(is_exceeded) { Err(ErrorCode::QUOTA_EXCEEDED) } else { Ok(()) }
     }
 
-    /// The data of a node `zookeeper_stats`, which nobody writes: what there is below the path that it is for.
+    /// Generates the data of a `zookeeper_stats` node: the usage of its subtree.
     pub fn stats(&self, path: &str) -> Option<String> {
         let quota = self.by_path.get(Self::limited(path, STATS)?)?;
         Some(format!("count={},bytes={}", quota.count, quota.bytes))

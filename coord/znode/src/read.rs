@@ -1,4 +1,4 @@
-//! What clients read: nodes of the tree, and the broker's own topics among them.
+//! Read operations on stored and virtual nodes.
 
 use std::borrow::Cow;
 
@@ -11,29 +11,26 @@ use super::path;
 use super::quota::Quotas;
 use super::tree::Tree;
 
-/// Where a client's reads come from.
+/// The state from which one client's reads are served.
 #[derive(Debug, Clone, Copy)]
 pub struct Source<'a> {
-    /// All nodes.
+    /// The stored nodes.
     pub tree: &'a Tree,
-    /// The broker's own topics.
+    /// The virtual nodes.
     pub view: &'a View,
-    /// What there is below the nodes that have quotas.
+    /// Supplies the data of `zookeeper_stats` nodes.
     pub quotas: &'a Quotas,
-    /// Who reads.
     pub who: &'a Identities,
 }
 
-/// A node that was found.
+/// The data and stat of a stored or virtual node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found<'a> {
-    /// Its data.
     pub data: Option<Cow<'a, [u8]>>,
-    /// What is known of it beside them.
     pub stat: Stat,
 }
 
-/// What is known of a node beside its data, wherever it comes from.
+/// Returns the stat of a stored or virtual node, without checking permissions.
 pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
     match view.is_shown(path) {
         true => view.find(path).map(|found| found.stat),
@@ -42,7 +39,8 @@ pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
 }
 
 impl<'a> Source<'a> {
-    /// The zxid of the last change that an answer about a path depends on. A deletion changes the node above.
+    /// The zxid of the last change on which a read of `path` depends. A deletion counts as a change of the
+    /// parent.
     pub fn changed(&self, path: &str) -> i64 {
         if self.view.is_shown(path) {
             return self.view.zxid();
@@ -53,10 +51,11 @@ impl<'a> Source<'a> {
         of_node.max(node.family().changed)
     }
 
-    /// A node.
+    /// Looks up a node without checking its stored ACL.
     ///
     /// # Errors
-    /// There is none, the path is invalid, or it shows the cluster to a client that may not see it.
+    /// The node does not exist, the path is invalid, or the node is virtual and the client has no access to
+    /// the view.
     fn find(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
         if !path::is_valid(path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -97,10 +96,10 @@ impl<'a> Source<'a> {
         names
     }
 
-    /// A node that the client may read.
+    /// Looks up a node and checks the READ permission.
     ///
     /// # Errors
-    /// There is none, or the client may not.
+    /// There is no such node, or the client may not read it.
     pub fn readable(&self, path: &str) -> Result<Found<'a>, ErrorCode> {
         let found = self.find(path)?;
         let acl = self.tree.get(path).map(|node| node.acl());
@@ -127,10 +126,10 @@ impl<'a> Source<'a> {
         names
     }
 
-    /// Who may do what with a node, as far as the client may know.
+    /// Returns a node's ACL, redacted for the client, and its stat.
     ///
     /// # Errors
-    /// There is none, or the client may neither read nor change that.
+    /// There is no such node, or the client has neither the READ nor the ADMIN permission.
     pub fn acl(&self, path: &str) -> Result<(Vec<Acl<'a>>, Stat), ErrorCode> {
         let stat = self.find(path)?.stat;
         if self.is_generated(path) {
@@ -143,7 +142,8 @@ impl<'a> Source<'a> {
         Ok((self.who.shown(acl), stat))
     }
 
-    /// A node's kind and its sequence counter. That a path is reserved for the cluster's metadata is no secret.
+    /// Returns a node's kind and sequence counter. Any client may learn that a path is reserved for the
+    /// cluster's metadata.
     ///
     /// # Errors
     /// There is no such node, or the client may not read it.
@@ -162,7 +162,7 @@ impl<'a> Source<'a> {
         Ok((kind, node.family().creations))
     }
 
-    /// How many nodes there are below a node.
+    /// Counts the stored descendants of a node.
     ///
     /// # Errors
     /// There is no such node, or the client may not read it.

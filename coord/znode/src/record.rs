@@ -1,4 +1,5 @@
-//! The records of `__znodes`. Its compaction keeps the latest of each key, so what is left is the tree: there are no snapshots beside it.
+//! The records of `__znodes`. Compaction keeps the latest record of each key, so the log serves as the tree's
+//! snapshot.
 //!
 //! | key | value |
 //! |---|---|
@@ -6,10 +7,10 @@
 //! | u8 1, path | the node: data, ACL, zxids, times, versions, lifetime |
 //! | u8 2, path | its children: zxid of their last change i64, creations i32 |
 //! | u8 3, session i64 | timeout i32, ms; 0 while its last nodes are removed |
-//! | u8 4 | the metadata log's offset that the view of Kafka shows, i64 |
+//! | u8 4 | the metadata log offset of the Kafka view, i64 |
 //!
-//! The primitive types are those of [`coord_base::codec`]. A record without value removes what its key names. A kind or a format that is not known is an error:
-//! a newer version has written it.
+//! The primitive types are those of [`coord_base::codec`]. A record without a value is a tombstone. An
+//! unknown kind or format is an error, because a newer release has written it.
 
 use std::rc::Rc;
 
@@ -21,41 +22,40 @@ use protocol::zookeeper::Acl;
 
 use super::node::{Family, Lifetime, NodeState};
 
-/// The version of all values.
+/// The format version of all values.
 pub const FORMAT: u8 = 1;
-/// Bytes of the secret that sessions' passwords are made with.
+/// The length of the secret from which session passwords are derived.
 pub const SECRET_BYTES: usize = 32;
 
 /// A record of `__znodes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ZnodeRecord {
-    /// There is a tree.
+    /// Tree-wide state.
     Tree {
-        /// What the passwords of sessions are made with.
+        /// The key from which session passwords are derived.
         secret: [u8; SECRET_BYTES],
     },
-    /// A node, or none any more.
+    /// A node's state, or its deletion.
     Node(Rc<str>, Option<NodeState>),
-    /// The changes of a node's children.
+    /// A node's `ChildStats`, or their deletion.
     Family(Rc<str>, Option<Family>),
-    /// A session and its timeout in ms, or none any more.
+    /// A session id with its timeout in milliseconds, or the session's removal.
     Session(i64, Option<i32>),
-    /// What the view of Kafka shows.
+    /// The metadata offset of the Kafka view. Replay ignores it: it is appended to allocate a zxid or to
+    /// confirm leadership.
     Seen(i64),
 }
 
-/// Why a record cannot be read.
+/// An error in decoding a `__znodes` record.
 #[derive(Debug, thiserror::Error)]
 pub enum ZnodeRecordError {
-    /// It is not what it should be.
     #[error(transparent)]
     Damaged(#[from] RecordError),
-    /// A later version has written it.
+    /// The record was written by a later release.
     #[error("znode record has unknown {what} {found}")]
     Unknown {
-        /// What is not known.
+        /// The name of the field.
         what: &'static str,
-        /// Its number.
         found: u8,
     },
 }
@@ -80,7 +80,7 @@ impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
                     FORMAT => {}
                     found => return Err(ZnodeRecordError::Unknown { what: "format", found }),
                 }
-                let secret = value.take(SECRET_BYTES, "secret")?.try_into().expect("as many as were taken");
+                let secret = value.take(SECRET_BYTES, "secret")?.try_into().expect("the length matches");
                 ZnodeRecord::Tree { secret }
             }
             NODE => ZnodeRecord::Node(key.string("path")?.into(), value.as_mut().map(read_node).transpose()?),

@@ -1,4 +1,4 @@
-//! Requests of clients whose session has begun: who decides on which, and what is answered.
+//! Decodes and dispatches the requests of clients that have a session.
 
 use std::borrow::Cow;
 
@@ -20,14 +20,16 @@ use super::watches::{self, ConnectionId};
 use super::write::{self, Context};
 use super::{path, read, restore};
 
-/// A few bytes can ask for a large node, thousands of times. No more than about so much is put together for one connection at a time. Bytes.
+/// The approximate limit on the responses buffered for one connection. Small requests can read a large node
+/// thousands of times.
 const ANSWERS_BYTES_MAX: usize = 32 << 20;
 
-/// The event that a watch has missed, from its node's stat and the last zxid that the client has seen.
+/// Computes the event that a watch has missed, from its node's stat and the last zxid that the client has
+/// seen.
 type Missed = fn(Option<Stat>, i64) -> Option<EventKind>;
 
 impl ZnodeCoordinator {
-    /// Takes a frame of a connection, without its length.
+    /// Handles a frame, without its length prefix.
     pub fn frame(&mut self, connection: ConnectionId, frame: &[u8], now: Now) -> Output {
         self.advance_clock(now);
         let Some(client) = self.clients.get_mut(&connection) else { return Output::default() };
@@ -36,7 +38,7 @@ impl ZnodeCoordinator {
         self.packets.entry(client.server).or_default().received += 1;
         let Some(session) = client.session else { return self.connect(connection, frame) };
         let Some(timeout_ms) = self.sessions.get(&session).map(|session| session.timeout_ms) else {
-            // It ends, and the client does not know yet.
+            // The session has ended, and the client has not been notified yet.
             return Output::default();
         };
         self.timers.schedule(Timer::Session(session), now.monotonic + i64::from(timeout_ms));
@@ -45,7 +47,7 @@ impl ZnodeCoordinator {
             return Output::default();
         }
         if self.outbox.bytes_for(connection) > ANSWERS_BYTES_MAX {
-            // It gets those answers, and asks for the rest over its next connection.
+            // The client receives the queued responses, and retries the rest after reconnecting.
             self.close(connection);
             return Output::default();
         }
@@ -54,7 +56,7 @@ impl ZnodeCoordinator {
             RequestHeader::read(&mut reader).map(|header| (header, Request::read(header.kind, &mut reader)));
         match request {
             Ok((header, Ok(request))) => self.request(connection, session, header, &request),
-            // A client that is newer. If it were sent away, it would come back and ask the same again, for ever.
+            // An unknown opcode from a newer client. If disconnected, it would reconnect and retry forever.
             Ok((header, Err(protocol::zookeeper::JuteError::Kind(_)))) => {
                 self.answer_with(
                     connection,
@@ -90,7 +92,8 @@ impl ZnodeCoordinator {
                 self.answer(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
                 Output::default()
             }
-            // Watches that were granted have more room. Clients do not look at this answer: after an error they would wait for events in vain.
+            // Restored watches have twice the limit. Clients ignore this response, so after an error they
+            // would wait for events that never come.
             Request::SetWatches { .. } if watch_bytes / 2 > limit => {
                 self.close(connection);
                 Output::default()
@@ -116,7 +119,8 @@ impl ZnodeCoordinator {
             }
             Request::SetWatches { relative_zxid, paths } => {
                 self.set_watches(connection, *relative_zxid, paths);
-                // That there is no event says what the tree is like, as a read does.
+                // The absence of events reveals the tree's state, so the response waits for the commit like a
+                // read.
                 self.answer(connection, xid, self.last_zxid(), Ok(Reply::Nothing));
                 Output::default()
             }
@@ -168,7 +172,7 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// A single operation that writes.
+    /// Handles a single write operation.
     fn change(
         &mut self,
         connection: ConnectionId,
@@ -203,7 +207,7 @@ impl ZnodeCoordinator {
         output
     }
 
-    /// Something that the broker's own topics are changed by.
+    /// Handles a write to a virtual node, which may become an admin request.
     fn ask_cluster(
         &mut self,
         connection: ConnectionId,
@@ -215,7 +219,7 @@ impl ZnodeCoordinator {
             self.answer(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
             return Output::default();
         }
-        let staged = &mut self.sessions.get_mut(&session).expect("it was looked up").staged;
+        let staged = &mut self.sessions.get_mut(&session).expect("looked up by the caller").staged;
         let of_others = self.staged_bytes - staged_bytes(staged);
         let mut written = self.view.write(op, staged);
         if of_others + staged_bytes(staged) > STAGED_BYTES_MAX
@@ -230,7 +234,7 @@ impl ZnodeCoordinator {
                 self.answer(connection, header.xid, self.view.zxid(), Ok(reply));
             }
             Ok(kafka::Written::Asks(asked)) => {
-                let client = self.clients.get_mut(&connection).expect("it was looked up");
+                let client = self.clients.get_mut(&connection).expect("looked up by the caller");
                 client.asked = Some((header.xid, header.kind, op.path().to_owned()));
                 self.asked.push((connection, asked));
             }
@@ -239,7 +243,8 @@ impl ZnodeCoordinator {
         Output::default()
     }
 
-    /// What the cluster has said to a client's request; the client's next requests go on, of which the shell has to take the frames.
+    /// Responds with the result of a client's admin request. Returns the frames deferred in the meantime,
+    /// which the shell must resubmit.
     pub fn answered(&mut self, connection: ConnectionId, outcome: Result<(), ErrorCode>) -> Vec<Vec<u8>> {
         let Some(client) = self.clients.get_mut(&connection) else { return Vec::new() };
         let Some((xid, kind, path)) = client.asked.take() else { return Vec::new() };
@@ -275,7 +280,7 @@ impl ZnodeCoordinator {
             return Output::default();
         }
         let (depends_on, output) = match records.is_empty() {
-            // A leader that was replaced may refuse what the next one would allow.
+            // A stale leader may reject a write that the current leader would accept.
             true => self.confirm(),
             false => (zxid, Output { records, ..Output::default() }),
         };
@@ -295,7 +300,7 @@ impl ZnodeCoordinator {
             for (op, is_shown) in ops.iter().zip(shown) {
                 let applied = match (is_shown, op) {
                     (true, _) if !is_admitted => Err(ErrorCode::NO_AUTH),
-                    // Conditions of Kafka's own tools, that nobody else is the controller.
+                    // Kafka's tools use these checks to verify that the controller has not changed.
                     (true, Op::Check { .. }) => Ok(OpResult::Check),
                     (true, _) => Err(ErrorCode::BAD_ARGUMENTS),
                     (false, op) => write::apply(draft, context, op),
@@ -303,7 +308,7 @@ impl ZnodeCoordinator {
                 match applied {
                     Ok(result) => results.push(result),
                     Err(code) => {
-                        // None of it has happened.
+                        // Roll back the whole transaction.
                         if !context.planted.has(PlantedBug::HalfMulti) {
                             draft.records.clear();
                         }
@@ -322,7 +327,7 @@ impl ZnodeCoordinator {
         })
     }
 
-    /// SASL or TLS has proved who the client is.
+    /// Adds an identity authenticated by SASL or TLS. Closes the connection if that exceeds a memory limit.
     pub fn authenticated(&mut self, connection: ConnectionId, identity: Identity) {
         if self
             .add_identity(connection, |who, settings| who.add_proved(identity, &settings.super_users))
@@ -360,7 +365,8 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// Watches of the former connection: what has happened since is told at once.
+    /// Restores the watches of a previous connection, and immediately fires those that missed a change after
+    /// `since`.
     fn set_watches(&mut self, connection: ConnectionId, since: i64, paths: &[Vec<&str>; 5]) {
         use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
         let [data, exist, children, persistent, recursive] = paths;
@@ -407,7 +413,7 @@ impl ZnodeCoordinator {
             Request::Exists { path, watch } => {
                 depends_on = source.changed(path);
                 let reply = source.readable(path).map(|found| Reply::Stat(found.stat));
-                // One that is not there yet is watched all the same.
+                // `exists` also sets a watch on a missing node.
                 let is_watchable = matches!(reply, Ok(_) | Err(ErrorCode::NO_NODE));
                 (reply, (*watch && is_watchable).then_some((*path, watches::DATA)))
             }
@@ -442,7 +448,7 @@ impl ZnodeCoordinator {
                     match (found, op) {
                         (Err(code), _) => OpResult::Error(code),
                         (Ok(_), Op::GetChildren { path }) => {
-                            // The answer owns nothing of the request.
+                            // The response does not borrow from the request.
                             let names = source.children(path);
                             bytes += names.iter().map(|name| size_of_val(name) + name.len()).sum::<usize>();
                             OpResult::Children(names)
@@ -477,10 +483,10 @@ impl ZnodeCoordinator {
                 });
                 (Ok(Reply::Identities(known.collect())), None)
             }
-            _ => unreachable!("what changes something is decided elsewhere"),
+            _ => unreachable!("not a read request"),
         };
         if depends_on > 0 {
-            // What is allowed may have changed, too.
+            // The result also depends on the last ACL change.
             depends_on = depends_on.max(self.acl_changed);
         }
         let frame = answer_frame(xid, self.zxid_for(connection, depends_on), &reply);

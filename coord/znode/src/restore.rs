@@ -1,12 +1,14 @@
-//! RestoreNode: creates or replaces a node with the versions, timestamps, lifetime and sequence counter that it has on another server.
+//! RestoreNode: creates or replaces a node with the versions, timestamps, lifetime and sequence counter that
+//! it has on another server.
 //!
 //! | to | a client needs |
 //! |---|---|
 //! | create a node | CREATE on the parent |
 //! | replace a node | WRITE and ADMIN on it; DELETE on the parent as well if its lifetime changes |
 //!
-//! No permission is needed on a parent that the same connection has just restored: the client chose its ACL, and could have granted itself anything. That
-//! is how children get below a read-only parent without the parent ever being open.
+//! No permission is needed on a parent that the same connection has just restored: the client chose its ACL,
+//! and could have granted itself anything. Children can thus be restored under a read-only parent without
+//! ever making it writable.
 
 use std::rc::Rc;
 
@@ -17,10 +19,11 @@ use super::node::{Lifetime, NodeState};
 use super::path;
 use super::write::{Context, TIME_TO_LIVE_MAX_MS, allow, find, store_shared};
 
-/// The node that a connection has restored last and those of its ancestors that it has restored too.
+/// The node that a connection restored last, and those of its ancestors that it also restored.
 #[derive(Debug, Default)]
 pub(super) struct Restored {
-    /// Depth, zxid of the restoration and ACL version, from the top down. The zxid names one node, until that is modified again.
+    /// The depth, restore zxid and ACL version of each, from the root down. The zxid identifies a node until
+    /// the node is modified again.
     nodes: Vec<(usize, i64, i32)>,
 }
 
@@ -31,7 +34,7 @@ impl Restored {
         self.nodes.push((depth, zxid, copy.acl_version));
     }
 
-    /// The zxids of the restorations.
+    /// The zxids at which the nodes were restored.
     pub(super) fn zxids(&self) -> impl Iterator<Item = i64> {
         self.nodes.iter().map(|(_, zxid, _)| *zxid)
     }
@@ -57,7 +60,7 @@ pub(super) fn restore(
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
     };
-    // In requests, version -1 stands for any.
+    // Version -1 is reserved: in requests it matches any version.
     if !path::is_valid(copy.path)
         || copy.version == -1
         || copy.acl_version == -1

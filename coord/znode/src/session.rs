@@ -1,4 +1,5 @@
-//! Sessions: they begin with the first request of a connection, go on over others, and end when the client says so or is silent for too long.
+//! The session lifecycle. A session opens with a connect request, can resume on other connections, and ends
+//! when the client closes it or it times out.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,10 +18,11 @@ use super::node::Lifetime;
 use super::record::{SECRET_BYTES, ZnodeRecord};
 use super::watches::ConnectionId;
 
-/// Bytes of records that remove nodes in one transaction, at most, beside those of the last node: half of what a batch of `__znodes` may have.
+/// The limit on the deletion records of one transaction, excluding those of the last node: half the maximum
+/// batch size of `__znodes`.
 const REMOVALS_BYTES_MAX: usize = 4 << 20;
 
-/// Deletes nodes as long as the transaction stays within a batch. Whether these were all.
+/// Deletes nodes while the transaction fits into a batch. Returns whether all were deleted.
 fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str>>) -> bool {
     let mut bytes = 0;
     for path in paths {
@@ -34,7 +36,7 @@ fn delete_some<'p>(draft: &mut Draft<'_>, paths: impl Iterator<Item = &'p Rc<str
     true
 }
 
-/// What proves that a session is the client's own: any leader can check it.
+/// Derives a session's password from the stored secret, so that any leader can verify it.
 fn password(secret: &[u8; SECRET_BYTES], session: i64) -> [u8; PASSWORD_BYTES] {
     let whole = hmac_sha256(secret, &[&session.to_be_bytes()]);
     whole[..PASSWORD_BYTES].try_into().expect("a digest is longer")
@@ -46,7 +48,7 @@ fn is_password(secret: &[u8; SECRET_BYTES], session: i64, given: &[u8]) -> bool 
 }
 
 impl ZnodeCoordinator {
-    /// A client has connected.
+    /// Registers a new connection.
     pub fn connected(&mut self, connection: ConnectionId, address: SocketAddr, now: Now) {
         let client = Client {
             address: SocketAddr::new(address.ip().to_canonical(), address.port()),
@@ -65,13 +67,13 @@ impl ZnodeCoordinator {
         self.clients.insert(connection, client);
     }
 
-    /// A connection is gone. Its session waits for the client to come back.
+    /// Removes a closed connection. Its session remains until it is resumed or expires.
     pub fn disconnected(&mut self, connection: ConnectionId) {
         self.outbox.disconnected(connection);
         self.forget(connection);
     }
 
-    /// Nothing that comes from a connection counts any more, and it hears of no further changes.
+    /// Removes a connection's state and watches, so that its further requests are ignored.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.watches.disconnected(connection);
         self.welcomed.remove(&connection);
@@ -84,13 +86,13 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// The first request of a connection.
+    /// Handles the connect request, which is the first frame of a connection.
     pub(super) fn connect(&mut self, connection: ConnectionId, frame: &[u8]) -> Output {
         let Ok(request) = ConnectRequest::read(&mut Reader::new(frame)) else {
             self.close(connection);
             return Output::default();
         };
-        // It has seen a later state than there is: what it believes does not fit to what it would read here.
+        // The client has seen a later state than this tree has, so its reads would go back in time.
         if request.last_zxid_seen > self.last_zxid() {
             self.close(connection);
             return Output::default();
@@ -111,8 +113,9 @@ impl ZnodeCoordinator {
         if let Some(former) = former.filter(|former| *former != connection) {
             self.close(former);
         }
-        // A write of the former connection may lie in another replica's log. Once this leader has committed something, that write is either here or will never
-        // count: a client that looks whether its lock's node was made can rely on what it finds.
+        // A write from the previous connection may be in another replica's log. Once this leader has
+        // committed a record, that write is either in its log or can never commit. A client that checks
+        // whether its lock node was created can thus rely on the result.
         let (zxid, output) = if former_ms == timeout_ms {
             self.renew(request.session_id);
             self.confirm()
@@ -126,7 +129,7 @@ impl ZnodeCoordinator {
 
     fn open(&mut self, connection: ConnectionId, timeout_ms: i32, read_only: Option<bool>) -> Output {
         if !self.has_room_for_session() {
-            // The client tries again, as after any lost connection.
+            // The client retries, as after any connection loss.
             self.close(connection);
             return Output::default();
         }
@@ -140,7 +143,7 @@ impl ZnodeCoordinator {
         Output { records, ..Output::default() }
     }
 
-    /// The connection has the session from now on, and its client hears of it.
+    /// Attaches a session to a connection, and queues the connect response.
     fn welcome(
         &mut self,
         connection: ConnectionId,
@@ -153,7 +156,7 @@ impl ZnodeCoordinator {
             timeout_ms,
             session_id: id,
             password: &password(self.secret(), id),
-            // There are no servers that take no writes.
+            // Servers are never read-only.
             read_only: read_only.map(|_| false),
         };
         let mut writer = Writer::frame();
@@ -168,19 +171,20 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// A session has its whole timeout from now on.
+    /// Restarts a session's timeout.
     pub(super) fn renew(&mut self, id: i64) {
         if let Some(session) = self.sessions.get(&id) {
             self.timers.schedule(Timer::Session(id), self.now.monotonic + i64::from(session.timeout_ms));
         }
     }
 
-    /// The stored secret is replaced when no session depends on it, so one that has leaked does not stay valid for ever.
+    /// The stored secret is replaced when no session depends on it, so that a leaked secret does not stay
+    /// valid forever.
     fn secret(&self) -> &[u8; SECRET_BYTES] {
         self.secret.as_ref().filter(|_| !self.sessions.is_empty()).unwrap_or(&self.spare_secret)
     }
 
-    /// Says that a session is over. That is final for the client, so it is said by a leader that can still commit something.
+    /// Responds that the session has expired. That is final for the client, so leadership is confirmed first.
     fn refuse_session(&mut self, connection: ConnectionId, read_only: Option<bool>) -> Output {
         let (zxid, output) = match self.settings.planted.has(PlantedBug::ExpiredWithoutCommit) {
             true => (0, Output::default()),
@@ -192,7 +196,8 @@ impl ZnodeCoordinator {
         output
     }
 
-    /// What is said now is true only if this is still the leader: others find out by a record that has to be committed. The zxid that an answer has to wait for.
+    /// Returns the zxid that a response must wait for to prove that this node is still the leader. With other
+    /// replicas, that requires committing a no-op record.
     pub(super) fn confirm(&mut self) -> (i64, Output) {
         if !self.is_replicated {
             return (self.last_zxid(), Output::default());
@@ -201,7 +206,7 @@ impl ZnodeCoordinator {
         (zxid, Output { records: vec![self.view.seen()], ..Output::default() })
     }
 
-    /// The client ends its session.
+    /// Handles a client's close request.
     pub(super) fn end(&mut self, connection: ConnectionId, id: i64, xid: i32) -> Output {
         let output = self.remove_session(id);
         let zxid = self.last_zxid() + i64::from(!output.records.is_empty());
@@ -210,7 +215,7 @@ impl ZnodeCoordinator {
         output
     }
 
-    /// A session was not heard of for too long.
+    /// Expires a session that has timed out, unless its connect response is still pending.
     pub(super) fn expire(&mut self, id: i64) -> Output {
         let Some(connection) = self.sessions.get(&id).map(|session| session.connection) else {
             return Output::default();
@@ -225,7 +230,8 @@ impl ZnodeCoordinator {
         self.remove_session(id)
     }
 
-    /// The end of a session and of its nodes: together, so that the next owner of a lock does not see some of them.
+    /// Removes a session and its ephemeral nodes, atomically if they fit into a batch, so that the next owner
+    /// of a lock sees no partial state.
     fn remove_session(&mut self, id: i64) -> Output {
         let zxid = self.begin();
         let Some(session) = self.sessions.get(&id) else { return Output::default() };
@@ -235,17 +241,17 @@ impl ZnodeCoordinator {
         };
         let is_all = delete_some(&mut draft, session.ephemeral.iter().filter(is_own));
         let mut records = draft.records;
-        // The rest is due at once, also for the next leader.
+        // `CLOSING` makes the removal of the remaining nodes due immediately, also on the next leader.
         records.push(ZnodeRecord::Session(id, (!is_all).then_some(ENDING)));
         Output { records, ..Output::default() }
     }
 
-    /// Removes containers that have lost their children, and nodes whose time to live is over.
+    /// Removes emptied containers and expired TTL nodes.
     pub(super) fn sweep(&mut self) -> Output {
         let zxid = self.begin();
-        // A wall clock that has jumped ahead deletes nothing.
+        // Use the proven clock, so that a forward jump of the wall clock deletes nothing.
         let now_ms = self.now.proven.0;
-        // The children of these may be about to be imported.
+        // Skip nodes that were just restored, whose children may be about to be imported.
         let restored: BTreeSet<i64> =
             self.clients.values().flat_map(|client| client.restored.zxids()).collect();
         let is_over = |path: &&Rc<str>| {

@@ -1,29 +1,28 @@
-//! What the operator can say of the tree and its sessions.
+//! Settings of the znode tree and its sessions.
 
 use storage::planted::Planted;
 
-/// Settings of the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZnodeSettings {
-    /// Sessions last between 2 and 20 of these, ms.
+    /// ZooKeeper's `tickTime`. Session timeouts are between 2 and 20 ticks.
     pub tick_ms: i32,
-    /// What the tree may take in memory, about, and its watches as much again. Bytes.
+    /// The approximate memory limit of the tree. Watches have a separate limit of the same size.
     pub memory_bytes: usize,
-    /// The user and digest of who may do everything.
+    /// The `user:digest` of the super user.
     pub super_digest: Option<String>,
-    /// The authenticated identities that may do everything, as `SCHEME:ID`.
+    /// The authenticated identities that are super users, as `SCHEME:ID`.
     pub super_users: Vec<String>,
-    /// Whether quotas refuse anything.
+    /// Whether writes that exceed a hard quota are rejected.
     pub enforces_quotas: bool,
-    /// Whether the broker's own topics are shown.
+    /// Whether the cluster's metadata is exposed as virtual znodes.
     pub shows_kafka: bool,
-    /// The path under which they are; empty for the root.
+    /// The parent path of the virtual znodes; empty for the root.
     pub kafka_chroot: String,
-    /// Whether only the super user reads and changes them.
+    /// Whether only super users may read and write the virtual znodes.
     pub protects_kafka: bool,
-    /// What clients may write each time that disk space is low. Bytes.
+    /// The bytes that clients may write during each period of low disk space.
     pub reserve_bytes: usize,
-    /// The rule that is left out, for tests of the tests.
+    /// The planted bug, if any, for verifying that tests detect it.
     pub planted: Planted,
 }
 
@@ -45,7 +44,7 @@ impl Default for ZnodeSettings {
 }
 
 impl ZnodeSettings {
-    /// The timeout that a session gets.
+    /// The negotiated session timeout.
     pub fn granted_timeout_ms(&self, asked_ms: i32) -> i32 {
         asked_ms.clamp(self.tick_ms.saturating_mul(2), self.tick_ms.saturating_mul(20))
     }

@@ -1,4 +1,4 @@
-//! The tree of nodes, as the records have made it.
+//! The in-memory znode tree that results from replaying the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use super::node::{AclList, Family, Lifetime, NodeState};
 use super::packed::Packed;
 use super::path;
 
-/// What a node that has children, or had some, takes in memory beside its name, about. Bytes.
+/// The estimated memory of a `Branch`, excluding its name.
 const BRANCH_BYTES: usize = 400;
 
-/// All nodes.
+/// All stored nodes.
 #[derive(Debug, Clone)]
 pub struct Tree {
-    /// The root is its only child, with the empty name.
+    /// A sentinel whose only child is the root, which has the empty name.
     top: Branch,
     count: usize,
     bytes: usize,
@@ -22,57 +22,52 @@ pub struct Tree {
     scratch: Vec<u8>,
 }
 
-/// What is below a node. Most nodes never have children, and so no branch. While a compacted log is read, a branch may come before its node.
+/// The children of a node. Most nodes never have children, and so have no branch. During the replay of a
+/// compacted log, a branch may precede its node.
 #[derive(Debug, Clone, Default)]
 struct Branch {
     family: Family,
     children: BTreeSet<Packed>,
-    /// Those of the children. (Boxes, because a map has room for many values from the first on.)
+    /// The branches of the children. They are boxed, because a `BTreeMap` allocates space for many values on
+    /// the first insert.
     branches: BTreeMap<Box<str>, Box<Branch>>,
 }
 
 /// A node in the tree.
 #[derive(Debug, Clone)]
 pub struct Node<'a> {
-    /// What its record says.
     pub state: NodeState<&'a [u8]>,
     packed: &'a Packed,
     branch: Option<&'a Branch>,
 }
 
-/// What there is to know of a node that was changed or removed.
+/// The previous state of a node that was changed or removed.
 #[derive(Debug)]
 pub struct Former {
-    /// Who might do what.
     pub acl: AclList,
-    /// How long it was to live.
     pub lifetime: Lifetime,
-    /// The length of its data.
     pub data_bytes: usize,
 }
 
 impl<'a> Node<'a> {
-    /// Who may do what, for as long as the tree is as it is.
+    /// The ACL, borrowed from the tree instead of from `self`.
     pub fn acl(&self) -> &'a AclList {
         &self.packed.acl
     }
 
-    /// The changes of its children.
     pub fn family(&self) -> Family {
         self.branch.map(|branch| branch.family).unwrap_or_default()
     }
 
-    /// How many children it has.
     pub fn child_count(&self) -> usize {
         self.branch.map_or(0, |branch| branch.children.len())
     }
 
-    /// Their names, in order.
+    /// The names of the children, sorted.
     pub fn child_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         self.branch.into_iter().flat_map(|branch| branch.children.iter().map(Packed::name))
     }
 
-    /// What a client is told of it.
     pub fn stat(&self) -> Stat {
         self.state.stat(self.family(), self.child_count())
     }
@@ -93,7 +88,7 @@ impl Branch {
 }
 
 impl Tree {
-    /// A tree that has nothing but its root.
+    /// Creates a tree with only the root.
     pub fn new(root: &NodeState) -> Self {
         let mut tree =
             Tree { top: Branch::default(), count: 0, bytes: 0, data_bytes: 0, scratch: Vec::new() };
@@ -101,17 +96,17 @@ impl Tree {
         tree
     }
 
-    /// How many nodes there are.
+    /// The number of nodes.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// What they take in memory, about.
+    /// The estimated memory usage.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes of all data.
+    /// The total size of the nodes' data.
     pub fn data_bytes(&self) -> usize {
         self.data_bytes
     }
@@ -127,18 +122,18 @@ impl Tree {
         names.try_fold(&mut self.top, |branch, name| Some(&mut **branch.branches.get_mut(name)?))
     }
 
-    /// The branch that the names lead to, which is made if there is none.
+    /// Returns the branch at these path components, creating it if necessary.
     fn make<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> &mut Branch {
         names.fold(&mut self.top, |branch, name| {
             if !branch.branches.contains_key(name) {
                 branch.branches.insert(name.into(), Box::default());
                 self.bytes += BRANCH_BYTES + name.len();
             }
-            branch.branches.get_mut(name).expect("it was just looked for")
+            branch.branches.get_mut(name).expect("inserted above if missing")
         })
     }
 
-    /// Creates a node, or changes it; what it was before.
+    /// Creates or replaces a node, and returns its previous state.
     pub fn put(&mut self, path: &str, state: &NodeState) -> Option<Former> {
         let (above, name) = place(path);
         let packed = Packed::new(name, state, &mut self.scratch);
@@ -149,13 +144,13 @@ impl Tree {
         Some(self.subtract(&former))
     }
 
-    /// Removes a node; what it was. The root stays.
+    /// Removes a node, and returns its previous state. The root cannot be removed.
     pub fn remove(&mut self, path: &str) -> Option<Former> {
         path::split(path)?;
         let (above, name) = place(path);
         let parent = self.branch_mut(above)?;
         let former = parent.children.take(name.as_bytes());
-        // A log that is partly compacted may have its children removed later.
+        // Keep a branch that is not empty: in a partly compacted log, the children may be removed later.
         if parent.branches.get(name).is_some_and(|branch| branch.is_empty()) {
             parent.branches.remove(name);
             self.bytes -= BRANCH_BYTES + name.len();
@@ -171,7 +166,7 @@ impl Tree {
         Former { data_bytes: state.data_bytes(), acl: state.acl, lifetime: state.lifetime }
     }
 
-    /// Notes the changes of a node's children. None: the node is gone, and they with it.
+    /// Sets a node's `ChildStats`. `None` resets them after the node's deletion.
     pub fn set_family(&mut self, path: &str, family: Option<Family>) {
         match family {
             Some(family) => self.make(names(path)).family = family,
@@ -179,7 +174,7 @@ impl Tree {
         }
     }
 
-    /// Drops branches whose nodes no record has named, as a compacted log may leave them behind.
+    /// Drops empty branches without a node, which the replay of a compacted log may leave behind.
     pub fn forget_unknown(&mut self) {
         fn prune(parent: &mut Branch, bytes: &mut usize) {
             parent.branches.retain(|name, branch| {
@@ -209,7 +204,7 @@ impl Tree {
         assert_eq!((self.count, self.bytes, self.data_bytes), sums, "nodes, their memory and their data");
     }
 
-    /// Calls `look` with the path of each node from `path` on, in order, parents first.
+    /// Calls `visitor` for each node of the subtree at `path`, parents first and siblings in name order.
     pub fn walk(&self, path: &str, look: &mut dyn FnMut(&str, &Node<'_>)) {
         fn visit(path: &mut String, node: &Node<'_>, look: &mut dyn FnMut(&str, &Node<'_>)) {
             look(if path.is_empty() { "/" } else { path }, node);
@@ -228,12 +223,12 @@ impl Tree {
     }
 }
 
-/// The names on the way to a node, from the root's on.
+/// The components of a path, starting with the root's empty name.
 fn names(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.trim_end_matches('/').split('/')
 }
 
-/// Those of the nodes above it, and its own.
+/// Splits a path into the components of its parent and its own name.
 fn place(path: &str) -> (impl Iterator<Item = &str>, &str) {
     let mut names = names(path);
     let own = names.next_back().unwrap_or_default();

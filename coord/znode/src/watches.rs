@@ -1,4 +1,4 @@
-//! Who wants to hear of what. Watches belong to connections: a client sends them again to the next one.
+//! The watch registry. Watches belong to connections, so a client sets them again after reconnecting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -7,25 +7,25 @@ use protocol::zookeeper::{EventKind, WatcherKind};
 
 use super::path;
 
-/// A client's connection, as the shell names it.
+/// The id that the shell assigns to a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// Kinds of watches, as bits.
+/// A bit set of watch kinds.
 pub type Kinds = u8;
-/// Of `getData` and `exists`: for one event.
+/// A one-time watch set by `getData` or `exists`.
 pub const DATA: Kinds = 1;
-/// Of `getChildren`: for one event.
+/// A one-time watch set by `getChildren`.
 pub const CHILDREN: Kinds = 2;
-/// Of `addWatch`, on one node.
+/// An `addWatch` watch on one node.
 pub const PERSISTENT: Kinds = 4;
-/// Of `addWatch`, on a node and everything below it.
+/// An `addWatch` watch on a subtree.
 pub const RECURSIVE: Kinds = 8;
 
-/// What the watches of one connection on one path take in memory beside the path, about. Bytes.
+/// The estimated memory of one connection's watches on one path, excluding the path.
 const WATCH_BYTES: usize = 250;
 
-/// The kinds that a client means when it asks for watches, or removes them.
+/// The watch kinds that a `checkWatches` or `removeWatches` request refers to.
 pub fn kinds_of(kind: WatcherKind) -> Kinds {
     match kind {
         WatcherKind::Children => CHILDREN,
@@ -36,12 +36,12 @@ pub fn kinds_of(kind: WatcherKind) -> Kinds {
     }
 }
 
-/// All watches.
+/// All watches, indexed by path and by connection.
 #[derive(Debug, Default)]
 pub struct Watches {
     by_path: BTreeMap<Rc<str>, BTreeMap<ConnectionId, Kinds>>,
     by_connection: BTreeMap<ConnectionId, BTreeSet<Rc<str>>>,
-    /// Recursive ones: without any nobody walks up the paths.
+    /// The number of recursive watches. If it is zero, `fire` skips the ancestors.
     recursive: usize,
     bytes: usize,
 }
@@ -68,7 +68,7 @@ impl Watches {
             .is_some_and(|known| known & kinds != 0)
     }
 
-    /// Removes watches of these kinds; whether there was one.
+    /// Removes watches of these kinds. Returns whether there were any.
     pub fn remove(&mut self, path: &str, connection: ConnectionId, kinds: Kinds) -> bool {
         let Some(watching) = self.by_path.get_mut(path) else { return false };
         let Some(known) = watching.get_mut(&connection) else { return false };
@@ -88,14 +88,14 @@ impl Watches {
         removed != 0
     }
 
-    /// Forgets a connection.
+    /// Removes all watches of a connection.
     pub fn disconnected(&mut self, connection: ConnectionId) {
         for path in self.by_connection.remove(&connection).unwrap_or_default() {
             self.remove(&path, connection, Kinds::MAX);
         }
     }
 
-    /// Something has happened to a node: who is to hear of it, each once. Watches for one event are used up.
+    /// Returns the connections to notify of an event, and removes their one-time watches.
     pub fn fire(&mut self, path: &str, event: EventKind) -> BTreeSet<ConnectionId> {
         let kinds = match event {
             EventKind::Created | EventKind::DataChanged => DATA,
@@ -137,18 +137,18 @@ impl Watches {
         assert_eq!((self.recursive, self.bytes), (recursive, bytes), "recursive watches, and bytes of all");
     }
 
-    /// What they take in memory, about.
+    /// The estimated memory usage.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many watches there are, and on how many paths.
+    /// The number of watches, and the number of watched paths.
     pub fn count(&self) -> (usize, usize) {
         let ones = |kinds: &Kinds| kinds.count_ones() as usize;
         (self.by_path.values().flat_map(BTreeMap::values).map(ones).sum(), self.by_path.len())
     }
 
-    /// The same for some connections.
+    /// Like `count`, for the connections that match `filter`.
     pub fn count_of(&self, counts: impl Fn(ConnectionId) -> bool) -> (usize, usize) {
         let of_paths = self.by_path.values().map(|watching| {
             watching

@@ -1,4 +1,4 @@
-//! Answers to four-letter words, in the texts that health checks and monitoring read.
+//! Responses to four-letter words, in the formats that health checks and monitoring tools parse.
 
 use std::fmt::Write;
 
@@ -7,36 +7,34 @@ use protocol::zookeeper::Word;
 use super::coordinator::ZnodeCoordinator;
 use super::outbox::Latencies;
 
-/// What the shell knows of the server.
+/// Information about the server that the shell supplies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Such as `3.9.0-0.2.0, built on 06/25/2026 18:42 GMT`: clients parse both.
+    /// For example `3.9.0-0.2.0, built on 06/25/2026 18:42 GMT`. Clients parse both the version and the date.
     pub version: String,
-    /// The server that was asked.
     pub asked: Addressee,
-    /// All servers, those that are up, and those of them that are in sync.
+    /// The numbers of all, live and in-sync servers.
     pub servers: (usize, usize, usize),
-    /// Settings, by the names that ZooKeeper gives them.
+    /// Settings under their ZooKeeper names, for `conf`.
     pub settings: Vec<(&'static str, String)>,
-    /// What there is to say of the process and its machine.
+    /// Properties of the process and its host, for `envi`.
     pub environment: Vec<(&'static str, String)>,
-    /// Bytes that `__znodes` takes on disk.
+    /// The size of `__znodes` on disk.
     pub disk_bytes: u64,
 }
 
-/// The node that a connection arrived at; `None` for the one that has the tree.
+/// The id of the node that accepted a connection; `None` for the node that hosts the tree.
 pub type Server = Option<i32>;
 
 /// The server that a word was sent to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Addressee {
-    /// Only its connections and watches are reported.
+    /// Only this server's connections and watches are reported.
     pub server: Server,
     /// `standalone`, `leader` or `follower`.
     pub mode: &'static str,
-    /// Its open files, and how many there may be.
+    /// The number of open file descriptors, and their limit.
     pub descriptors: (u64, u64),
-    /// How long it has been running.
     pub uptime_ms: u64,
 }
 
@@ -48,14 +46,14 @@ pub(super) struct Packets {
 }
 
 impl ZnodeCoordinator {
-    /// Notes the server of a new connection.
+    /// Records which server accepted a new connection.
     pub fn arrived_at(&mut self, connection: super::ConnectionId, server: Server) {
         if let Some(client) = self.clients.get_mut(&connection) {
             client.server = server;
         }
     }
 
-    /// The answer to a word.
+    /// Executes a four-letter word, and returns its response.
     pub fn word(&mut self, word: Word, facts: &Facts) -> String {
         let server = facts.asked.server;
         match word {

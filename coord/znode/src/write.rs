@@ -1,5 +1,5 @@
-//! Operations that change nodes, alone or as parts of a transaction. They check what ZooKeeper's `PrepRequestProcessor` does, in its order: of several errors
-//! clients get the same one.
+//! Write operations, alone or within a transaction. They perform the checks of ZooKeeper's
+//! `PrepRequestProcessor` in the same order, so that clients get the same error when several apply.
 
 use std::rc::Rc;
 
@@ -17,32 +17,31 @@ use super::restore::Restored;
 /// The longest time to live of a node: 34 years.
 pub(super) const TIME_TO_LIVE_MAX_MS: i64 = (1 << 40) - 1;
 
-/// Each change writes its node's whole access control list, so a short `multi` could come to gigabytes. Bytes of lists in one, at most.
+/// The limit on the ACL bytes of one transaction. Each change rewrites its node's whole ACL, so a small
+/// `multi` could otherwise produce gigabytes.
 const ACL_BYTES_MAX: usize = 4 << 20;
 
-/// Who asks, and what is to be heeded.
+/// The client of a write, and the limits that apply to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Context<'a> {
-    /// What the client has shown to be.
     pub who: &'a Identities,
-    /// Its session.
+    /// The client's session id.
     pub session: i64,
     /// The nodes that exist without being stored.
     pub view: &'a View,
-    /// Limits of parts of the tree.
     pub quotas: &'a Quotas,
-    /// Whether the tree may have no further nodes.
+    /// Whether the tree has reached its memory limit.
     pub is_full: bool,
-    /// The nodes that it has just restored.
+    /// The nodes that the client has just restored.
     pub(super) restored: &'a Restored,
-    /// The rule that is left out.
+    /// The planted bug, if any, for verifying that tests detect it.
     pub planted: Planted,
 }
 
-/// Carries out one operation.
+/// Applies one operation to the draft.
 ///
 /// # Errors
-/// What the client is told; the draft has to be discarded.
+/// The error code for the client's response. The draft must then be discarded.
 pub fn apply<'a>(
     draft: &mut Draft<'_>,
     context: Context<'_>,
@@ -81,7 +80,8 @@ pub fn apply<'a>(
     }
 }
 
-/// Stores a node that applications share with Kafka, such as `/config`, before its first change. It gets the ACL of its nearest stored ancestor.
+/// Stores a node that applications share with Kafka, such as `/config`, before its first change. It gets the
+/// ACL of its nearest stored ancestor.
 pub(super) fn store_shared(draft: &mut Draft<'_>, context: Context<'_>, path: &str) -> Result<(), ErrorCode> {
     if !context.view.is_shared(path) || draft.node(path).is_some() {
         return Ok(());
@@ -111,7 +111,8 @@ pub(super) fn allow(context: Context<'_>, node: &NodeState<&[u8]>, permission: i
     if context.who.may(&node.acl, permission) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// The version after a change, if the node has the one that the client expects. -1 means any, so no node ever has it.
+/// Checks the expected version, and returns the next one. -1 matches any version, so it is skipped on
+/// wraparound.
 fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected != -1 && expected != current {
         return Err(ErrorCode::BAD_VERSION);
@@ -177,7 +178,7 @@ fn create(
         lifetime,
     };
     draft.create(&path, state);
-    let stat = draft.stat(&path).expect("it was created");
+    let stat = draft.stat(&path).expect("created above");
     Ok((path, stat))
 }
 
@@ -218,13 +219,13 @@ fn set_data(
         ..node.with_data(data.map(Rc::from))
     };
     draft.set(path, state);
-    Ok(draft.stat(path).expect("it was found"))
+    Ok(draft.stat(path).expect("looked up above"))
 }
 
-/// Changes who may do what with a node.
+/// Replaces a node's ACL.
 ///
 /// # Errors
-/// What the client is told.
+/// The error code for the client's response.
 pub fn set_acl(
     draft: &mut Draft<'_>,
     context: Context<'_>,
@@ -248,5 +249,5 @@ pub fn set_acl(
         ..node.with_data(node.data.map(Rc::from))
     };
     draft.set(path, state);
-    Ok(draft.stat(path).expect("it was found"))
+    Ok(draft.stat(path).expect("looked up above"))
 }

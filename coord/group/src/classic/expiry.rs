@@ -1,4 +1,4 @@
-//! What happens when time is up.
+//! Session, join and sync timeouts of classic groups.
 
 use tracing::{debug, info};
 
@@ -8,7 +8,7 @@ use super::state::ClassicGroupState;
 const LOGGER: &str = "coord::group::classic::expiry";
 
 impl ClassicOperation<'_> {
-    /// Nothing was heard of a member for its session time-out.
+    /// Removes a member whose session has timed out, unless a waiting request keeps it alive.
     pub(crate) fn session_over(&mut self, member_id: &str) {
         if self.group.pending_join_members.contains(member_id) {
             debug!(target: LOGGER, group = %self.group.group_id, member = %member_id, "pending member did not join in time");
@@ -27,7 +27,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// The time for members to join is up.
+    /// Handles the end of the join phase or of the initial rebalance delay.
     pub(crate) fn join_over(&mut self) {
         if self.group.state != ClassicGroupState::PreparingRebalance {
             return;
@@ -38,7 +38,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// The time for members to synchronize is up: those who have not are removed.
+    /// Removes the members that have not sent SyncGroup in time, and starts a rebalance.
     pub(crate) fn sync_over(&mut self) {
         let synchronizing =
             matches!(self.group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);

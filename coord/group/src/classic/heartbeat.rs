@@ -1,4 +1,4 @@
-//! Heartbeat.
+//! The Heartbeat handler.
 
 use protocol::ErrorCode;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -23,7 +23,7 @@ impl GroupCoordinator {
                 let output = self.classic_operation(&group_id, |operation, _| {
                     code = operation.heartbeat(request);
                 });
-                debug_assert!(output.is_empty(), "a heartbeat changes nothing for others");
+                debug_assert!(output.is_empty(), "a heartbeat produces no records or other replies");
                 code
             }
         };

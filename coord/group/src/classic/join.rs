@@ -1,4 +1,4 @@
-//! JoinGroup.
+//! The JoinGroup handler.
 
 use std::rc::Rc;
 
@@ -18,11 +18,11 @@ use crate::ids::IdGenerator;
 
 const LOGGER: &str = "coord::group::classic::join";
 
-/// First version of JoinGroup whose clients join again with the id they are given (KIP-394).
+/// First version of JoinGroup in which clients must rejoin with their assigned member id (KIP-394).
 const MEMBER_ID_REQUIRED_FROM: i16 = 4;
-/// First version of JoinGroup that can tell a leader to keep the assignment there is (KIP-814).
+/// First version of JoinGroup in which the leader can be instructed to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
-/// Ids that one group gives out before their receivers have come back with them.
+/// The maximum number of members per group that have received an id but not yet rejoined with it.
 const MAX_PENDING_MEMBERS: usize = 10_000;
 
 impl GroupCoordinator {
@@ -36,7 +36,7 @@ impl GroupCoordinator {
         if !self.admits_join(context, request) {
             let reply = join_error(context.api_version, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
             let mut output = Output::reply(context.token, GroupReply::JoinGroup(reply));
-            // No rebalance is to wait for a pending member that cannot join.
+            // A rebalance must not wait for a pending member that cannot join.
             output.extend(self.classic_operation(&request.group_id, |operation, _| {
                 if operation.group.pending_join_members.contains(&*request.member_id) {
                     operation.drop_member(&request.member_id);
@@ -95,7 +95,7 @@ impl GroupCoordinator {
     }
 }
 
-/// A JoinGroup on its way into a classic group.
+/// A JoinGroup request being applied to a classic group.
 struct Join<'r> {
     context: &'r RequestContext<'r>,
     request: &'r JoinGroupRequest<'r>,
@@ -121,7 +121,7 @@ impl<'r> Join<'r> {
         let member_id = &*self.request.member_id;
         if !accepts(operation, member_id) {
             self.reject(operation, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
-            // Whoever comes too late for a group that shrinks is out, and nobody waits for it.
+            // Remove a member that no longer fits into the group, so that the rebalance does not wait for it.
             operation.drop_member(member_id);
             operation.complete_join_if_all_joined();
         } else if !operation.group.supports_protocols(&self.request.protocol_type, &self.protocols) {
@@ -175,7 +175,7 @@ impl<'r> Join<'r> {
         let same = operation.group.members[member_id].matches(&self.protocols);
         match operation.group.state {
             ClassicGroupState::CompletingRebalance if same => self.tell_current_generation(operation),
-            // A leader that joins again wants to assign again, perhaps because of new partitions.
+            // A rejoining leader triggers a rebalance, for example to assign new partitions.
             ClassicGroupState::Stable if same && !operation.group.is_leader(member_id) => {
                 self.tell_current_generation(operation);
             }
@@ -223,7 +223,7 @@ impl<'r> Join<'r> {
         }
     }
 
-    /// Takes a new member in.
+    /// Adds a new member to the group.
     fn add(self, operation: &mut ClassicOperation<'_>, member_id: Rc<str>) {
         let group = &mut *operation.group;
         if group.state == ClassicGroupState::PreparingRebalance
@@ -242,7 +242,7 @@ impl<'r> Join<'r> {
         operation.prepare_rebalance_or_complete_join(&reason);
     }
 
-    /// Brings a member up to date and lets it wait.
+    /// Updates a member from the request, which then waits for the join phase to complete.
     fn update(self, operation: &mut ClassicOperation<'_>, member_id: &str) {
         operation.await_join(member_id, self.waiting);
         let (protocols, request) = (self.protocols, self.request);
@@ -253,7 +253,8 @@ impl<'r> Join<'r> {
         });
     }
 
-    /// A static member is back without knowing its id: it takes over from its former self, which is fenced (KIP-345).
+    /// Handles a static member that rejoins without a member id: it replaces and fences its previous
+    /// incarnation (KIP-345).
     fn take_over(self, operation: &mut ClassicOperation<'_>, former_id: &Rc<str>, member_id: Rc<str>) {
         info!(target: LOGGER,
             group = %operation.group.group_id,
@@ -274,7 +275,7 @@ impl<'r> Join<'r> {
         let (waiting, api_version) = (self.waiting, self.context.api_version);
         let session_timeout_ms = i64::from(self.request.session_timeout_ms);
         let mut member = self.member(member_id.clone());
-        // As Kafka does: the member is still shown with the client that it first came from.
+        // As in Kafka, the member keeps its original client id and host.
         (member.client_id, member.client_host, member.assignment) = (client_id, client_host, assignment);
         let stable = operation.group.state == ClassicGroupState::Stable;
         if stable && operation.group.select_protocol_with(&member, former_id) == operation.group.protocol_name
@@ -288,7 +289,7 @@ impl<'r> Join<'r> {
         operation.prepare_rebalance_or_complete_join(&reason);
     }
 
-    /// The generation goes on with the new id, as soon as that is recorded.
+    /// Keeps the current generation. The new member id takes effect when its record is replayed.
     fn take_over_without_rebalance(
         operation: &mut ClassicOperation<'_>,
         former_id: &str,
@@ -315,7 +316,8 @@ impl<'r> Join<'r> {
                 reply.leader = owned(&member.member_id);
             }
         } else {
-            // An older client that is told it leads would assign: it is told of the leader that is no more.
+            // An older client would compute an assignment if it saw itself as the leader, so the response
+            // keeps the old leader id.
             reply.members.clear();
         }
         operation.output.records.push(record);
@@ -324,8 +326,8 @@ impl<'r> Join<'r> {
     }
 }
 
-/// Whether the group has room for a member: for those it has, always, unless a rebalance is on, which is when a group that is too large
-/// shrinks to those who come first.
+/// Whether the member fits within the group's size limit. Existing members always do, except during the join
+/// phase, when an oversized group shrinks to the members that rejoin first.
 fn accepts(operation: &ClassicOperation<'_>, member_id: &str) -> bool {
     let group = &*operation.group;
     let max_size = usize::try_from(operation.config.group_max_size).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! LeaveGroup.
+//! The LeaveGroup handler.
 
 use std::borrow::Cow;
 
@@ -70,7 +70,7 @@ fn leave_response<'m>(
     LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() }
 }
 
-/// The answer as a version has it: before version 3 the one member's error is that of the whole.
+/// Adapts the response to `api_version`. Before version 3, the single member's error is the top-level error.
 pub(crate) fn for_version(
     mut reply: LeaveGroupResponse<'static>,
     api_version: i16,
@@ -85,7 +85,7 @@ pub(crate) fn for_version(
 }
 
 impl ClassicOperation<'_> {
-    /// Lets members go; returns one code for each.
+    /// Removes members, and returns an error code for each.
     fn leave(&mut self, members: &[MemberIdentity<'_>]) -> Vec<ErrorCode> {
         let codes: Vec<ErrorCode> = members.iter().map(|member| self.leave_one(member)).collect();
         if codes.contains(&ErrorCode::NONE) {
@@ -103,7 +103,7 @@ impl ClassicOperation<'_> {
     fn leave_one(&mut self, member: &MemberIdentity<'_>) -> ErrorCode {
         let instance = member.group_instance_id.as_deref();
         let member_id = if member.member_id.is_empty() {
-            // An administrator removes a static member whose member id nobody knows.
+            // An administrator removes a static member by its instance id alone.
             match instance.and_then(|instance| self.group.static_member_id(instance)) {
                 Some(member_id) => member_id.to_string(),
                 None => return ErrorCode::UNKNOWN_MEMBER_ID,

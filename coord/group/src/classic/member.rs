@@ -9,19 +9,17 @@ use protocol::messages::join_group::JoinGroupRequestProtocol;
 use crate::api::ReplyToken;
 use crate::memory;
 
-/// A request that waits for its answer.
+/// A JoinGroup or SyncGroup request that awaits its response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiting {
-    /// Where the answer goes.
     pub(crate) token: ReplyToken,
-    /// Version of the request.
     pub(crate) api_version: i16,
 }
 
-/// A protocol that a member can use.
+/// A protocol that a member supports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicProtocol {
-    /// Its name: that of an assignor, for consumers.
+    /// For consumers, the name of an assignor.
     pub name: Rc<str>,
     /// The member's metadata for it (for consumers, its subscription), opaque to the coordinator.
     pub metadata: Bytes,
@@ -30,32 +28,30 @@ pub struct ClassicProtocol {
 /// A member of a classic group.
 #[derive(Debug)]
 pub struct ClassicMember {
-    /// The member's id.
     pub member_id: Rc<str>,
     /// The static membership id (KIP-345), if the member is static.
     pub group_instance_id: Option<Rc<str>>,
-    /// Name the client gives itself.
     pub client_id: Rc<str>,
     /// Address the client connects from.
     pub client_host: Rc<str>,
     /// How long the member may take to rejoin, in ms.
     pub rebalance_timeout_ms: i32,
-    /// Silence after which the member counts as dead, in ms.
+    /// How long the member may go without a heartbeat before it is removed.
     pub session_timeout_ms: i32,
-    /// What the member can use, most wanted first, no name twice.
+    /// The supported protocols in order of preference, without duplicate names.
     pub protocols: Vec<ClassicProtocol>,
-    /// What the leader assigned in the current generation; empty before.
+    /// The assignment in the current generation; empty until the leader has sent it.
     pub assignment: Bytes,
     /// Whether the member has not seen a generation yet; its session cannot be kept alive until then.
     pub(crate) is_new: bool,
-    /// Its JoinGroup, while that waits.
+    /// The member's pending JoinGroup request.
     pub(crate) awaiting_join: Option<Waiting>,
-    /// Its SyncGroup, while that waits.
+    /// The member's pending SyncGroup request.
     pub(crate) awaiting_sync: Option<Waiting>,
 }
 
 impl ClassicMember {
-    /// The metadata for a protocol; empty if the member cannot use it.
+    /// The metadata for a protocol; empty if the member does not support it.
     pub fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -63,30 +59,30 @@ impl ClassicMember {
             .map_or_else(Bytes::new, |candidate| candidate.metadata.clone())
     }
 
-    /// The estimated size of its protocols.
+    /// The estimated memory of the member's protocols.
     pub(crate) fn protocol_bytes(&self) -> usize {
         self.protocols.iter().map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata)).sum()
     }
 
-    /// Its estimated size.
+    /// The estimated memory of the member.
     pub(super) fn bytes(&self) -> usize {
         let instance_id = self.group_instance_id.as_deref().unwrap_or_default();
         let names = [&*self.member_id, instance_id, &*self.client_id, &*self.client_host];
         memory::member_bytes(names) + self.protocol_bytes() + self.assignment.len()
     }
 
-    /// Whether a JoinGroup says the same about the member as the last one did.
+    /// Whether the protocols and their metadata are unchanged since the last JoinGroup.
     pub(super) fn matches(&self, protocols: &[ClassicProtocol]) -> bool {
         self.protocols == protocols
     }
 
-    /// Whether the member need not send heartbeats at the moment, because a request of it waits.
+    /// Whether a pending JoinGroup or SyncGroup currently exempts the member from sending heartbeats.
     pub(super) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
 
-/// The protocols of a request, copied; of protocols with one name, the first.
+/// Copies the protocols of a request, keeping only the first of each name.
 pub(super) fn protocols_from(request: &[JoinGroupRequestProtocol<'_>]) -> Vec<ClassicProtocol> {
     let mut seen = BTreeSet::new();
     let distinct = request.iter().filter(|protocol| seen.insert(&*protocol.name));

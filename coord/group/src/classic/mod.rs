@@ -1,18 +1,19 @@
-//! The classic protocol: members join, their leader assigns, all synchronize, heartbeats keep them in.
+//! The classic group protocol: members join, the leader computes the assignment, all members sync, and
+//! heartbeats keep their sessions alive.
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`state`] | the states and which may follow which |
+//! | [`state`] | the states and their valid transitions |
 //! | [`member`] | a member |
 //! | [`members`] | [`ClassicGroup`]: members, votes for a protocol, leader |
-//! | [`record`] | between a group and its record; what replaying one does |
+//! | [`record`] | conversion of a group to its record, and replay |
 //! | [`subscription`] | which topics the members of a consumer group have subscribed to |
-//! | `operation` | rebalances: how they begin and end, whatever has set them off |
+//! | `operation` | the start and completion of rebalances, for all triggers |
 //! | `join`, `sync`, `heartbeat`, `leave` | the requests |
-//! | `expiry` | what happens when time is up |
+//! | `expiry` | session, join and sync timeouts |
 //!
-//! What Kafka calls `ClassicGroup` and the classic half of `GroupMetadataManager`. One thing is simpler here: appending is synchronous, so
-//! that no other request comes between a decision and its replay.
+//! This corresponds to Kafka's `ClassicGroup` and the classic half of `GroupMetadataManager`. Unlike in
+//! Kafka, appends are synchronous, so no other request runs between a decision and its replay.
 
 mod expiry;
 mod heartbeat;

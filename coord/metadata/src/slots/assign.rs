@@ -1,8 +1,9 @@
 //! Chooses the directories and slots of new partitions.
 //!
-//! On every broker, the shards end up with equally many replicas of the topic, give or take one. Within that limit the choice prefers, in this order: one
-//! slot for all replicas, evenly spread leaders, and the shards with the fewest replicas of all topics. Otherwise slots are consecutive, which keeps a topic
-//! balanced when the number of shards changes.
+//! On every broker, the shards end up with equally many replicas of the topic, give or take one. Within that
+//! limit the choice prefers, in this order: one slot for all replicas, evenly spread leaders, and the shards
+//! with the fewest replicas of all topics. Otherwise slots are consecutive, which keeps a topic balanced when
+//! the number of shards changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,20 +18,22 @@ use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::log_dirs::{LogDirs, ReplicaDirectory};
 use crate::partition::PartitionImage;
 
-/// Slots that are compared for one partition. Bounds the controller's work; exceptions reach the other shards.
+/// The maximum number of slots compared for one partition, which bounds the controller's work. Shards beyond
+/// it are reached through exceptions.
 const CANDIDATES_MAX: usize = 128;
 
-/// In a larger cluster a request does not count the existing replicas: that would take milliseconds, and consecutive slots even out so many.
+/// Above this many partitions in the cluster, existing replicas are not counted: that would take
+/// milliseconds, and at that scale consecutive slots balance the load.
 const COUNTED_PARTITIONS_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, Default)]
 struct ShardLoad {
-    /// Its directory is cordoned, and the broker has one that is not.
+    /// The shard's directory is cordoned, and the broker has one that is not.
     is_excluded: bool,
-    /// Of all topics.
+    /// The replica count over all topics.
     replicas: usize,
     topic_replicas: usize,
-    /// Preferred leaders.
+    /// The number of the topic's replicas that are preferred leaders.
     topic_leaders: usize,
 }
 
@@ -38,9 +41,9 @@ struct ShardLoad {
 struct BrokerLoad<'a> {
     log_dirs: &'a LogDirs,
     shards: Vec<ShardLoad>,
-    /// Each shard is filled up to this many replicas of the topic …
+    /// Each shard is filled up to this many replicas of the topic.
     level: usize,
-    /// … and this many shards get one more.
+    /// The number of shards that get one replica more than `level`.
     extras: usize,
 }
 
@@ -55,7 +58,7 @@ impl<'a> BrokerLoad<'a> {
         BrokerLoad { log_dirs: &broker.log_dirs, shards, level: 0, extras: 0 }
     }
 
-    /// Translates a slot among all shards of the broker into a directory and a slot among the shards of that.
+    /// Translates a broker-wide slot into a directory and a slot among that directory's shards.
     fn within_directory(&self, slot: u32) -> (Uuid, u32) {
         let (slot, shards) = (slot as usize, self.shards.len());
         let (position, index) = self.log_dirs.locate(slot % shards);
@@ -107,7 +110,7 @@ impl<'a> BrokerLoad<'a> {
 /// Assigns slots to the partitions that one request creates.
 pub(crate) struct SlotAssigner<'a> {
     image: &'a MetadataImage,
-    /// Counted on first use.
+    /// Populated on first use.
     brokers: BTreeMap<BrokerId, BrokerLoad<'a>>,
     next_slot: u32,
 }
@@ -117,7 +120,8 @@ impl<'a> SlotAssigner<'a> {
         SlotAssigner { image, brokers: BTreeMap::new(), next_slot: image.partition_count() as u32 }
     }
 
-    /// Gives slots to the new `partitions` of a topic, whose replicas are on registered brokers. `topic` is its present state, unless it is new.
+    /// Assigns slots to the new `partitions` of a topic, whose replicas must be on registered brokers.
+    /// `topic` is its current state, or `None` for a new topic.
     pub fn assign(&mut self, topic: Option<&TopicImage>, partitions: &mut [Arc<PartitionImage>]) {
         if self.image.format_version() < FormatVersion::V2 {
             return;
@@ -126,7 +130,7 @@ impl<'a> SlotAssigner<'a> {
             self.count_replicas();
         }
         self.begin_topic(topic, partitions);
-        // Leader by leader, so that each one's partitions get consecutive slots.
+        // Sort by leader, so that each leader's partitions get consecutive slots.
         let mut ordered: Vec<_> = partitions.iter_mut().map(Arc::make_mut).collect();
         ordered.sort_by_key(|partition| partition.replicas[0]);
         for partition in ordered {

@@ -1,4 +1,4 @@
-//! Transactions end, and producers resume, at the limits of epochs and memory and after lost responses.
+//! Tests of epoch exhaustion, memory limits and lost responses.
 
 use proptest::prelude::*;
 
@@ -13,7 +13,7 @@ impl Shell {
     }
 
     fn init_at(&mut self, epoch: i16) -> Producer {
-        std::iter::repeat_with(|| self.init()).find(|producer| producer.epoch == epoch).expect("endless")
+        std::iter::repeat_with(|| self.init()).find(|producer| producer.epoch == epoch).expect("the iterator is infinite")
     }
 
     fn time_out(&mut self, producer: Producer, version: i16) {
@@ -91,7 +91,7 @@ fn a_partition_that_is_ahead_retires_the_producer_id_after_the_others_have_their
     shell.add(producer, 1, 2);
     shell.add(producer, 2, 2);
     shell.end(producer, true, 2);
-    let marker = shell.markers.pop().expect("the partitions are told");
+    let marker = shell.markers.pop().expect("a marker was sent");
     let output = shell.coordinator.superseded(ID, marker.producer, &partitions([1]), shell.now());
     shell.carry_out(output);
     assert_eq!((shell.state(), shell.markers.len()), (TransactionState::PrepareCommit, 0));
@@ -177,7 +177,8 @@ fn expiry_pauses_while_tombstones_cannot_be_appended() {
 }
 
 proptest! {
-    /// Any producer that was ever given out sends anything, while markers, time and reloads interleave. The coordinator checks its invariants after each step.
+    /// Current and stale producers send random requests, interleaved with markers, timeouts and reloads. The
+    /// coordinator checks its invariants after each step.
     #[test]
     fn no_producer_gets_the_reserved_epoch_and_every_transaction_ends(
         steps in prop::collection::vec((0u8..10, 0usize..3, any::<bool>(), prop_oneof![Just(0i16), Just(2)]), 1..80),
@@ -191,7 +192,7 @@ proptest! {
             });
             let given: BTreeSet<Producer> = given.collect();
             prop_assert!(given.iter().all(|producer| producer.epoch <= LAST_EPOCH), "{given:?}");
-            let producer = *given.iter().rev().take(back + 1).next_back().expect("one was given out");
+            let producer = *given.iter().rev().take(back + 1).next_back().expect("a producer was issued");
             match kind {
                 0 => _ = shell.ask(init(flag.then_some(producer))),
                 1..=3 => _ = shell.ask(Request::Add { producer, partitions: partitions([back as i32]), version }),

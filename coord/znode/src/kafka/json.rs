@@ -1,4 +1,5 @@
-//! The JSON that Kafka keeps in ZooKeeper (`ZkData.scala`): fields have grown with the versions, and old readers pass over what they do not know.
+//! The JSON that Kafka stores in ZooKeeper (`ZkData.scala`). Later versions add fields, which older readers
+//! ignore.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub fn broker(broker: &BrokerRegistration) -> String {
         endpoints.clone().map(|e| format!("{}://{}:{}", e.listener, text(&e.host), e.port)).collect();
     let map: BTreeMap<&str, &str> =
         endpoints.clone().map(|e| (&*e.listener, protocol(e.security_protocol))).collect();
-    // Clients before 0.9 know one address, without encryption.
+    // Clients before 0.9 support only a single plaintext address.
     let plain = endpoints.clone().find(|endpoint| endpoint.security_protocol == 0);
     let mut value = json!({
         "version": 5,
@@ -79,7 +80,7 @@ pub fn configs(configs: &BTreeMap<String, String>) -> String {
     json!({ "version": 1, "config": configs }).to_string()
 }
 
-/// `/admin/reassign_partitions`: partitions that move; none if there are none.
+/// `/admin/reassign_partitions`: the reassignments in progress, or `None` if there are none.
 pub fn reassignments(image: &MetadataImage) -> Option<String> {
     let moving = image.topics().flat_map(|topic| {
         let moving = topic.indexed_partitions().filter(|(_, partition)| partition.is_reassigning());
@@ -92,7 +93,7 @@ pub fn reassignments(image: &MetadataImage) -> Option<String> {
     (!moving.is_empty()).then(|| json!({ "version": 1, "partitions": moving }).to_string())
 }
 
-/// The configs in the data of a node; none if they are none.
+/// Parses the data of a config node. Returns `None` if it is malformed.
 pub fn read_configs(data: &[u8]) -> Option<BTreeMap<String, String>> {
     let value: Value = serde_json::from_slice(data).ok()?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -104,17 +105,17 @@ fn read_ids(value: &Value) -> Option<Vec<BrokerId>> {
     value.as_array()?.iter().map(id).collect()
 }
 
-/// The replicas of a topic's partitions, by index.
+/// Parses the replica assignment of a topic, by partition index.
 pub fn read_assignment(data: &[u8]) -> Option<BTreeMap<i32, Vec<BrokerId>>> {
     let value: Value = serde_json::from_slice(data).ok()?;
     let partitions = value.get("partitions")?.as_object()?.iter();
     partitions.map(|(index, ids)| Some((index.parse().ok()?, read_ids(ids)?))).collect()
 }
 
-/// Partitions with their new replicas, if it says any.
+/// Topic, partition index and, if specified, the new replicas.
 pub type Moves = Vec<(String, i32, Option<Vec<BrokerId>>)>;
 
-/// The partitions that a reassignment or an election names.
+/// Parses the partitions of a reassignment or an election.
 pub fn read_partitions(data: &[u8]) -> Option<Moves> {
     let value: Value = serde_json::from_slice(data).ok()?;
     let one = |value: &Value| {

@@ -1,10 +1,11 @@
-//! The broker's own metadata as the znodes that Kafka's tools and clients with `--zookeeper` expect. Nothing of it is stored: it is made when it is read.
+//! The cluster's metadata as the znodes that Kafka's tools and clients with `--zookeeper` expect. These
+//! *virtual* nodes are generated on each read and never stored.
 //!
-//! - [`View`]: which paths are shown, and when they have changed;
-//! - `read`: from a path to its data and children;
-//! - `write`: from a write to what the cluster is asked for;
-//! - `quotas`: those of users, client ids and addresses;
-//! - [`json`]: the texts that nodes have.
+//! - [`View`]: which paths are virtual, and when they changed;
+//! - `read`: maps a path to its data and children;
+//! - `write`: translates a write into an admin request;
+//! - `quotas`: the quotas of users, client ids and addresses;
+//! - [`json`]: the JSON data of the nodes.
 
 pub mod json;
 mod quotas;
@@ -26,11 +27,11 @@ use super::record::ZnodeRecord;
 pub(super) use write::staged_bytes;
 pub use write::{Asked, Written};
 
-/// What stands in the root.
+/// Kafka's top-level znodes.
 const ROOTS: [&str; 7] =
     ["admin", "brokers", "cluster", "config", "controller", "controller_epoch", "feature"];
 
-/// SASL_PLAINTEXT and SASL_SSL, as endpoints number them.
+/// The security protocol ids of SASL_PLAINTEXT and SASL_SSL.
 const SASL_PROTOCOLS: [i16; 2] = [2, 3];
 
 /// The roots that applications share with Kafka, each with the children that are Kafka's.
@@ -57,28 +58,27 @@ pub fn is_shown(path: &str) -> bool {
         && shared.is_none_or(|(_, reserved)| second.is_some_and(|name| reserved.contains(&name)))
 }
 
-/// The broker's own topics, configs and brokers.
+/// The cluster's topics, configs and brokers as virtual znodes.
 #[derive(Debug)]
 pub struct View {
     is_on: bool,
     /// Empty for the root.
     chroot: String,
-    /// This node requires a login or enforces ACLs.
+    /// This broker requires authentication or enforces ACLs.
     is_protected: bool,
     /// Some broker has a SASL listener.
     has_logins: bool,
     image: Rc<MetadataImage>,
     controller: i32,
-    /// All of it counts as changed by this transaction.
+    /// The zxid of the last change, shared by all virtual nodes.
     zxid: i64,
-    /// Somebody has watched it: from then on changes get a zxid.
+    /// Whether a watch was ever set on the view. Only then do changes get a zxid.
     is_followed: bool,
-    /// How many changes of configs were announced.
+    /// The sequence number of the next config change notification.
     announced: i32,
 }
 
 impl View {
-    /// A view of nothing yet.
     pub fn new(is_on: bool, chroot: &str) -> Self {
         View {
             is_on,
@@ -93,12 +93,13 @@ impl View {
         }
     }
 
-    /// Whether a path is shown here, and not a node of the tree.
+    /// Whether a path is served from the view instead of the tree.
     pub fn is_shown(&self, path: &str) -> bool {
         self.is_on && path.strip_prefix(&self.chroot).is_some_and(is_shown)
     }
 
-    /// Whether a path is a parent of shown nodes that applications may use too. It always exists, and is stored once somebody writes to it or below it.
+    /// Whether a path is an ancestor of virtual nodes that applications may use too. It always exists, and is
+    /// stored on the first write to it or below it.
     pub fn is_shared(&self, path: &str) -> bool {
         let root = path.strip_prefix(&self.chroot).and_then(|rest| rest.strip_prefix('/'));
         self.is_on
@@ -106,7 +107,7 @@ impl View {
             && (path::is_within(&self.chroot, path) || SHARED.iter().any(|(name, _)| root == Some(name)))
     }
 
-    /// The names in a path after the chroot.
+    /// The components of a path after the chroot.
     fn names<'p>(&self, path: &'p str) -> Vec<&'p str> {
         path.strip_prefix(&self.chroot)
             .unwrap_or_default()
@@ -115,54 +116,55 @@ impl View {
             .collect()
     }
 
-    /// Whether Kafka's clients have to log in at this node, or ACLs apply to them.
+    /// Sets whether this broker requires Kafka clients to authenticate, or enforces ACLs.
     pub fn set_protected(&mut self, is_protected: bool) {
         self.is_protected = is_protected;
     }
 
-    /// Who may read and change it. ZooKeeper's clients are no Kafka principals, so on a protected cluster that is the super user alone.
+    /// The ACL of all virtual nodes. ZooKeeper clients are not Kafka principals, so on a protected cluster
+    /// only the super user has access.
     pub fn acl(&self) -> &'static [Acl<'static>] {
         static OPEN: [Acl<'static>; 1] = [Acl::OPEN];
         if self.is_protected || self.has_logins { &[] } else { &OPEN }
     }
 
-    /// Whether a client may read and change it.
+    /// Whether a client may read and write virtual nodes.
     pub fn admits(&self, who: &Identities) -> bool {
         who.are_super() || !self.acl().is_empty()
     }
 
-    /// The children that a client sees at `/` or in a shared node because of it.
+    /// The children that the view adds to `/` or to a shared node for this client.
     pub fn added_children(&self, path: &str, who: &Identities) -> Vec<String> {
         let has_some = path == "/" && self.is_on || self.is_shared(path);
         if has_some && self.admits(who) { self.children(path) } else { Vec::new() }
     }
 
-    /// The transaction that has changed it last.
+    /// The zxid of the last change.
     pub fn zxid(&self) -> i64 {
         self.zxid
     }
 
-    /// It has changed with this transaction.
     pub fn changed(&mut self, zxid: i64) {
         self.zxid = zxid;
     }
 
-    /// Somebody watches it.
+    /// Makes future changes get a zxid, because a client watches the view.
     pub fn follow(&mut self) {
         self.is_followed = true;
     }
 
-    /// The record that gives a change of it a zxid.
+    /// The record to append so that a change of the view gets a zxid.
     pub fn seen(&self) -> ZnodeRecord {
         ZnodeRecord::Seen(self.image.next_offset())
     }
 
-    /// Whether these metadata are others than those that it shows.
+    /// Whether the image or the controller differs from the view's.
     pub fn is_news(&self, image: &Rc<MetadataImage>, controller: i32) -> bool {
         self.is_on && (controller != self.controller || image.next_offset() != self.image.next_offset())
     }
 
-    /// Takes the metadata of now. Whether that is a change that needs a zxid, and what those hear who watch these paths.
+    /// Switches to new metadata. Returns whether the change needs a zxid, and the events for the `watched`
+    /// paths.
     pub fn update(
         &mut self,
         image: &Rc<MetadataImage>,
@@ -198,7 +200,7 @@ impl View {
         (self.is_followed, events)
     }
 
-    /// The answer to a write that the cluster has carried out.
+    /// The response to a successful write with opcode `kind`.
     pub fn reply(&self, kind: i32, path: &str) -> Reply<'static> {
         let stat = || self.find(path).map(|found| found.stat).unwrap_or_default();
         match kind {
@@ -211,7 +213,7 @@ impl View {
         }
     }
 
-    /// A node, if there is one.
+    /// Returns the data and stat of a virtual node.
     pub fn find<'a>(&self, path: &str) -> Option<Found<'a>> {
         let node = self.node(path)?;
         let children = i32::try_from(node.children.len()).unwrap_or(i32::MAX);

@@ -1,4 +1,5 @@
-//! Quotas of users, client ids and addresses, as Kafka's tools keep them below `/config/users`, `/config/clients` and `/config/ips`. Names stand there as in a URL.
+//! Quotas of users, client ids and addresses, as Kafka's tools store them below `/config/users`,
+//! `/config/clients` and `/config/ips`. Names are percent-encoded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::View;
 use super::read::{DEFAULT, Shown};
 use super::{json, write::Asked};
 
-/// What Kafka's `Sanitizer` leaves as it is.
+/// The characters that Kafka's `Sanitizer` escapes.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
 fn name_of(text: &str) -> EntityName {
@@ -26,7 +27,7 @@ fn text_of(name: &EntityName) -> String {
     }
 }
 
-/// Whose quotas stand below `/config` at these names.
+/// The quota entity for these path components below `/config`.
 pub(super) fn entity(names: &[&str]) -> Option<QuotaEntity> {
     let of = |name: &str| Some(name_of(name));
     Some(match names {
@@ -45,7 +46,7 @@ impl View {
         found.map(|(key, value)| (key.name().to_owned(), value.to_string())).collect()
     }
 
-    /// What stands below `/config` at these names.
+    /// The virtual node for these path components below `/config`.
     pub(super) fn quota_node(&self, names: &[&str]) -> Option<Shown> {
         let entities = || self.image.security().quotas.iter().map(|(entity, _)| entity);
         let folder =
@@ -78,7 +79,8 @@ impl View {
         })
     }
 
-    /// What makes the quotas those that a tool has written: what is not there any more is removed. None: they are none.
+    /// Builds the request that replaces the entity's quotas with those in `data`, removing all others.
+    /// Returns `None` if `data` is malformed.
     pub(super) fn quotas_written(&self, entity: QuotaEntity, data: &[u8]) -> Option<Asked> {
         let written = json::read_configs(data)?;
         let mut quotas: BTreeMap<String, Option<f64>> =

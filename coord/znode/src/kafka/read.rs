@@ -1,4 +1,4 @@
-//! From a path to what stands there.
+//! Generates the virtual node for a path.
 
 use coord_base::config::ConfigResourceType;
 use coord_base::names::ZNODES_TOPIC;
@@ -8,7 +8,6 @@ use serde_json::json as value;
 
 use super::{ROOTS, View, json};
 
-/// What a node is made of.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Shown {
     pub(super) data: Option<String>,
@@ -24,7 +23,7 @@ fn folder(children: impl IntoIterator<Item = impl ToString>) -> Shown {
     Shown { children: children.into_iter().map(|name| name.to_string()).collect(), ..Shown::default() }
 }
 
-/// The node that stands for all that are not named.
+/// The node name of the default entity.
 pub(super) const DEFAULT: &str = "<default>";
 
 impl View {
@@ -48,7 +47,7 @@ impl View {
                 Shown { is_ephemeral: true, ..leaf(json::broker(broker)) }
             }
             ["brokers", "topics"] | ["config", "topics"] => {
-                // Where all of this is kept is nothing that anybody has made.
+                // Hide the topic that stores the tree, which no user has created.
                 let topics = image.topics().filter(|topic| &*topic.name != ZNODES_TOPIC);
                 folder(topics.map(|topic| &topic.name))
             }
@@ -89,7 +88,7 @@ impl View {
                 let moving = json::reassignments(image).map(|_| "reassign_partitions");
                 folder(["delete_topics"].into_iter().chain(moving))
             }
-            // Topics are deleted at once.
+            // Always empty, because topics are deleted immediately.
             ["admin", "delete_topics"] => Shown::default(),
             ["admin", "reassign_partitions"] => leaf(json::reassignments(image)?),
             ["cluster"] => folder(["id"]),

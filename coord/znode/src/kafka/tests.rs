@@ -1,4 +1,4 @@
-//! What Kafka's tools find and write.
+//! Tests of the virtual znodes that Kafka's tools read and write.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -44,14 +44,14 @@ fn view() -> View {
             ],
         },
     ];
-    image.replay_all(&records).expect("they fit");
+    image.replay_all(&records).expect("the records are valid");
     let mut view = View::new(true, "");
     view.update(&Rc::new(image), 4, &[]);
     view
 }
 
 fn text(view: &View, path: &str) -> String {
-    let data = view.find(path).expect("there").data.expect("data");
+    let data = view.find(path).expect("the node exists").data.expect("data");
     String::from_utf8(data.into_owned()).expect("text")
 }
 
@@ -64,7 +64,7 @@ fn brokers_and_topics_look_as_kafka_keeps_them() {
     let view = view();
     assert_eq!(view.children("/brokers/ids"), ["4"]);
     let broker = text(&view, "/brokers/ids/4");
-    // Who knows one address only takes the one without encryption.
+    // `host` and `port` are those of the plaintext listener, for clients that support only one address.
     for part in [r#""host":"::1""#, r#""port":8"#, r#""rack":"r""#, "TLS://[::1]:9", "PLAINTEXT://[::1]:8"] {
         assert!(broker.contains(part), "{part}: {broker}");
     }
@@ -146,7 +146,7 @@ fn who_watches_hears_of_changes_and_of_nothing_else() {
     let mut view = view();
     view.follow();
     let mut image = MetadataImage::clone(&view.image);
-    image.replay(&MetadataRecord::RemoveTopic { topic_id: TOPIC }).expect("it is there");
+    image.replay(&MetadataRecord::RemoveTopic { topic_id: TOPIC }).expect("the topic exists");
     let watched =
         ["/brokers/topics", "/brokers/topics/t", "/brokers/ids", "/config/topics/x"].map(str::to_owned);
     let (is_change, events) = view.update(&Rc::new(image), 4, &watched);

@@ -1,4 +1,4 @@
-//! From a write of one of Kafka's tools to what the cluster is asked for.
+//! Translates the znode writes of Kafka's tools into admin requests.
 
 use std::collections::BTreeMap;
 
@@ -11,46 +11,39 @@ use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpCode, Reply};
 use super::read::DEFAULT;
 use super::{View, json, quotas};
 
-/// What the cluster is asked for. Its answer is [`super::super::ZnodeCoordinator::answered`].
+/// A metadata change for the shell to request from the controller. The result goes to
+/// [`super::super::ZnodeCoordinator::on_admin_response`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Asked {
     /// CreateTopics.
     CreateTopic {
-        /// Its name.
         topic: String,
-        /// Its replicas, for each partition from 0 on.
+        /// The replicas of each partition, by index.
         assignment: Vec<Vec<BrokerId>>,
-        /// Its configs.
         configs: BTreeMap<String, String>,
     },
     /// CreatePartitions.
     CreatePartitions {
-        /// Of which topic.
         topic: String,
-        /// How many there are then.
+        /// The new total number of partitions.
         count: i32,
-        /// The replicas of those that are new.
+        /// The replicas of the new partitions.
         assignment: Vec<Vec<BrokerId>>,
     },
     /// DeleteTopics.
     DeleteTopic {
-        /// Which.
         topic: String,
     },
-    /// AlterConfigs: these instead of those that were set.
+    /// AlterConfigs, which replaces all configs of the resource.
     AlterConfigs {
-        /// Of what.
         kind: ConfigResourceType,
-        /// Of which.
         name: String,
-        /// What is set from now on.
         configs: BTreeMap<String, String>,
     },
     /// AlterClientQuotas.
     AlterQuotas {
-        /// Whose.
         entity: QuotaEntity,
-        /// What they are from now on; none: removed.
+        /// The new values; `None` removes a quota.
         quotas: BTreeMap<String, Option<f64>>,
     },
     /// AlterPartitionReassignments.
@@ -58,28 +51,29 @@ pub enum Asked {
         /// Topic, partition, new replicas.
         partitions: Vec<(String, i32, Vec<BrokerId>)>,
     },
-    /// ElectLeaders, the preferred ones.
+    /// ElectLeaders, for the preferred leaders.
     Elect {
         /// Topic and partition.
         partitions: Vec<(String, i32)>,
     },
 }
 
-/// What a write comes to.
+/// The outcome of a write to a virtual node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Written {
-    /// It is done.
+    /// The write is complete.
     Done(Reply<'static>),
-    /// The cluster has to do it.
+    /// The write must be forwarded to the controller.
     Asks(Asked),
 }
 
-/// What a client has said of topics that do not exist yet: the tools write a topic's configs before the topic.
+/// A session's configs for topics that do not exist yet. Kafka's tools write a topic's configs before the
+/// topic.
 pub type Staged = BTreeMap<String, BTreeMap<String, String>>;
-/// Topics that one session may have announced.
+/// The maximum number of topics with staged configs per session.
 const STAGED_MAX: usize = 1_000;
 
-/// What staged configs take in memory, approximately. Bytes.
+/// The estimated memory of staged configs.
 pub fn staged_bytes(staged: &Staged) -> usize {
     const TOPIC_BYTES: usize = 640;
     const CONFIG_BYTES: usize = 96;
@@ -90,7 +84,7 @@ pub fn staged_bytes(staged: &Staged) -> usize {
     staged.iter().map(of_topic).sum()
 }
 
-/// The configs without those that `kafka-reassign-partitions --throttle` sets.
+/// The configs without the tiering epoch and those that `kafka-reassign-partitions --throttle` sets.
 fn without_throttles(configs: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
     configs.iter().filter(|(name, _)| {
         !name.ends_with(".replication.throttled.replicas")
@@ -98,17 +92,17 @@ fn without_throttles(configs: &BTreeMap<String, String>) -> impl Iterator<Item =
     })
 }
 
-/// Replicas of partitions that are numbered without gaps.
+/// Returns the replicas by partition index, or `None` if there are no partitions or their indexes have gaps.
 fn in_order(assignment: BTreeMap<i32, Vec<BrokerId>>) -> Option<Vec<Vec<BrokerId>>> {
     let is_whole = !assignment.is_empty() && assignment.keys().copied().eq(0..assignment.len() as i32);
     is_whole.then(|| assignment.into_values().collect())
 }
 
 impl View {
-    /// What a write comes to.
+    /// Handles a write to a virtual node.
     ///
     /// # Errors
-    /// What the client is told.
+    /// The error code for the client's response.
     pub fn write(&mut self, op: &Op<'_>, staged: &mut Staged) -> Result<Written, ErrorCode> {
         let path = op.path();
         if let Op::Create { kind, flags, .. } = op
@@ -133,7 +127,7 @@ impl View {
                 }
                 (OpCode::SET_DATA, data.unwrap_or_default())
             }
-            // What Kafka's tools delete is gone already; nobody deletes the rest here.
+            // The nodes that Kafka's tools delete are already absent, and no other may be deleted.
             Op::Delete { .. } if self.find(path).is_none() => return Err(ErrorCode::NO_NODE),
             Op::Check { .. } => return Ok(Written::Done(Reply::Nothing)),
             _ => return Err(ErrorCode::NO_AUTH),
@@ -145,7 +139,7 @@ impl View {
         }
     }
 
-    /// Internal topics belong to their coordinators. Those that are shown can be moved, and no more.
+    /// Internal topics belong to their coordinators. The visible ones may only be reassigned and throttled.
     fn harms_internal_topic(&self, asked: &Asked) -> bool {
         match asked {
             Asked::CreateTopic { topic, .. }
@@ -162,7 +156,8 @@ impl View {
         }
     }
 
-    /// The tools announce changes of configs by a sequential node. Nobody waits for it here.
+    /// Acknowledges the sequential node with which Kafka's tools announce a config change. Brokers do not
+    /// watch it, so it is not stored.
     fn announce(&mut self, kind: i32, path: &str, flags: i32) -> Option<Reply<'static>> {
         let is_sequential = CreateMode::from_flags(flags).is_some_and(CreateMode::is_sequential);
         if !is_sequential || !path.strip_prefix(&self.chroot)?.starts_with("/config/changes/") {
@@ -196,7 +191,7 @@ impl View {
                 configs: json::read_configs(data).ok_or(bad)?,
             },
             ["config", rest @ ..] if quotas::entity(rest).is_some() => {
-                let entity = quotas::entity(rest).expect("looked at");
+                let entity = quotas::entity(rest).expect("checked by the guard");
                 self.quotas_written(entity, data).ok_or(bad)?
             }
             ["brokers", "topics", topic] => {

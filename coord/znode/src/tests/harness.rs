@@ -1,4 +1,4 @@
-//! A server without disk and network: it appends, commits and replays as the broker does.
+//! An in-memory test server that appends, commits and replays like the broker.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::rc::Rc;
@@ -13,18 +13,17 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 
 use super::super::{ConnectionId, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings};
 
-/// The server.
 pub(super) struct Server {
     pub(super) core: ZnodeCoordinator,
     settings: Rc<ZnodeSettings>,
-    /// Records with their offsets, as the log has them.
+    /// The encoded records, by offset.
     pub(super) log: BTreeMap<i64, (Bytes, Option<Bytes>)>,
     end: i64,
     now_ms: i64,
     /// How far the wall clock has jumped.
     pub(super) clock_ahead_ms: i64,
     pub(super) is_replicated: bool,
-    /// Whether appended records are committed at once.
+    /// Whether appended records are committed immediately.
     pub(super) commits: bool,
     pub(super) refuses: bool,
     inbox: HashMap<ConnectionId, VecDeque<Vec<u8>>>,
@@ -41,7 +40,7 @@ pub(super) struct Client {
     pub(super) timeout_ms: i32,
 }
 
-/// What a client is told.
+/// A received response or event: its header, and its body or error.
 pub(super) type Told = (ReplyHeader, Result<Vec<u8>, ErrorCode>);
 
 impl Server {
@@ -77,7 +76,7 @@ impl Server {
         }
     }
 
-    /// Has the core decide on something, and does what it wants.
+    /// Runs a decision, appends and replays its records, delivers its responses and checks the invariants.
     pub(super) fn decide(&mut self, decision: impl FnOnce(&mut ZnodeCoordinator, Now) -> Output) {
         let now = self.now();
         self.core.prepare(self.end, self.is_replicated);
@@ -119,7 +118,7 @@ impl Server {
         }
     }
 
-    /// Lets time pass, and does what is due.
+    /// Advances the clock, and runs the timers that become due.
     pub(super) fn pass(&mut self, ms: i64) {
         let until = self.now_ms + ms;
         while let Some(due) = self.core.next_deadline_ms().filter(|due| due.0 <= until) {
@@ -129,7 +128,7 @@ impl Server {
         self.now_ms = until;
     }
 
-    /// Nothing happens for so long, as when the process stands still.
+    /// Advances the clock without running timers, as in a process stall.
     pub(super) fn stand_still(&mut self, ms: i64) {
         self.now_ms += ms;
     }
@@ -166,7 +165,7 @@ impl Server {
             password: &[],
             read_only: Some(false),
         };
-        self.connect_with(&request).1.expect("an answer")
+        self.connect_with(&request).1.expect("a response")
     }
 
     pub(super) fn reconnect(&mut self, client: &Client) -> Client {
@@ -177,7 +176,7 @@ impl Server {
             password: &client.password,
             read_only: Some(false),
         };
-        self.connect_with(&request).1.expect("an answer")
+        self.connect_with(&request).1.expect("a response")
     }
 
     pub(super) fn send(&mut self, client: &Client, xid: i32, request: &Request<'_>) {
@@ -186,7 +185,7 @@ impl Server {
         self.decide(|core, now| core.frame(client.connection, &writer.bytes, now));
     }
 
-    /// What a client is told next.
+    /// Takes the client's next frame.
     pub(super) fn hear(&mut self, client: &Client) -> Option<Told> {
         let frame = self.inbox.get_mut(&client.connection)?.pop_front()?;
         let mut reader = Reader::new(&frame);
@@ -195,7 +194,7 @@ impl Server {
         Some((header, if header.error == ErrorCode::OK { Ok(body) } else { Err(header.error) }))
     }
 
-    /// The next event that a client is told.
+    /// Takes the client's next frame, which must be a watch event.
     pub(super) fn event(&mut self, client: &Client) -> Option<(EventKind, String)> {
         let (header, body) = self.hear(client)?;
         assert_eq!(header.xid, xid::EVENT);
@@ -204,7 +203,7 @@ impl Server {
         Some((event.kind, event.path.into_owned()))
     }
 
-    /// Asks, and takes the answer, which has to be the next that the client hears.
+    /// Sends a request and passes its response, which must be the client's next frame, to `inspect`.
     pub(super) fn ask<R>(
         &mut self,
         client: &Client,
@@ -212,7 +211,7 @@ impl Server {
         look: impl FnOnce(Reply<'_>) -> R,
     ) -> Result<R, ErrorCode> {
         self.send(client, 5, request);
-        let (header, body) = self.hear(client).expect("an answer");
+        let (header, body) = self.hear(client).expect("a response");
         assert_eq!(header.xid, 5);
         let body = body?;
         let mut reader = Reader::new(&body);
@@ -252,7 +251,7 @@ impl Server {
         })
     }
 
-    /// The server after a crash: everything that was appended is there. With `compacts` only the latest record of each key is.
+    /// Restarts the server from its log. With `compact`, the log is compacted first.
     pub(super) fn restart(&mut self, compacts: bool) {
         if compacts {
             let latest: HashMap<Bytes, i64> =
@@ -268,7 +267,7 @@ impl Server {
         self.decide(|core, now| core.loaded(now));
     }
 
-    /// Every node but those that are always there, with all that a client can read.
+    /// Formats the path, stat and state of every stored node.
     pub(super) fn dump(&self) -> String {
         let mut text = String::new();
         self.core.tree.walk("/", &mut |path, node| {
@@ -278,7 +277,7 @@ impl Server {
     }
 }
 
-/// An operation that creates a node which is open to everybody.
+/// A create operation with the open ACL.
 pub(super) fn create<'a>(path: &'a str, data: &'a [u8], flags: i32) -> Op<'a> {
     let acl = vec![protocol::zookeeper::Acl::OPEN];
     Op::Create { kind: OpCode::CREATE, path, data: Some(data), acl, flags, ttl_ms: None }

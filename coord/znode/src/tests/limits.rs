@@ -1,4 +1,4 @@
-//! Whatever clients create is bounded.
+//! Tests of the limits on memory and disk usage.
 
 use protocol::zookeeper::{Acl, ConnectRequest, ErrorCode, Op, Request};
 

@@ -1,4 +1,5 @@
-//! The coordinator as its clients see it: the traps of ZooKeeper's protocol and tree, and random operations beside a naive model.
+//! Tests of the coordinator through the ZooKeeper protocol: edge cases, and random operations against a naive
+//! model.
 
 mod harness;
 mod limits;

@@ -1,4 +1,5 @@
-//! Random operations of several sessions, answer by answer beside a naive tree; and the state after a fresh replay, whole and compacted.
+//! A model test: compares the responses to random operations of several sessions with a naive tree, and
+//! checks replay with and without compaction.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use protocol::zookeeper::{Acl, ErrorCode, Op, Reply, Request};
 
 use super::harness::{Client, Server, create};
 
-/// A tree in the most obvious form: all paths, with data, version, owner and the number of children ever created.
+/// A naive tree: maps each path to its data, version, ephemeral owner and number of children ever created.
 #[derive(Debug, Default)]
 struct Model {
     nodes: BTreeMap<String, (Vec<u8>, i32, i64, i32)>,
@@ -146,7 +147,7 @@ fn run(steps: Vec<Step>) {
                 assert_eq!(told, expected.ok_or(ErrorCode::NO_NODE));
             }
             Step::Watch { path, recursive, client } => {
-                // On a session of its own, whose events nobody reads. Some lose their connection.
+                // Use a separate session, whose events are not read. Some watchers disconnect.
                 let watcher = server.connect();
                 let watch = Request::AddWatch { path: PATHS[path], mode: i32::from(recursive) };
                 assert_eq!(server.ask(&watcher, &watch, |_| ()), Ok(()));

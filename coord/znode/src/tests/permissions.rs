@@ -1,4 +1,5 @@
-//! The permission that each request needs, as ZooKeeper 3.9 checks it, and access to the cluster's own metadata.
+//! Tests of the permission that each request needs, as in ZooKeeper 3.9, and of access to the cluster's
+//! metadata.
 
 use protocol::zookeeper::permission::{ADMIN, ALL, CREATE, DELETE, READ, WRITE};
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpResult, Reply, Request, xid};
@@ -6,7 +7,8 @@ use protocol::zookeeper::{Acl, ErrorCode, Op, OpResult, Reply, Request, xid};
 use super::super::ZnodeSettings;
 use super::harness::{Client, Server, create};
 
-/// `/p` and `/p/child`, with these permissions for everybody on `on` and all permissions on the other.
+/// Creates `/p` and `/p/child`. `world:anyone` has `permissions` on `acl_path`, and all permissions on the
+/// other node.
 fn tree(on: &str, permissions: i32) -> (Server, Client) {
     let mut server = Server::new();
     let client = server.connect();

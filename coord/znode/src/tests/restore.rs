@@ -1,4 +1,4 @@
-//! RestoreNode keeps a node's metadata, and gives nobody more than the ACLs do.
+//! Tests that RestoreNode preserves a node's metadata and respects ACLs.
 
 use protocol::zookeeper::permission::{ADMIN, ALL, DELETE, READ, WRITE};
 use protocol::zookeeper::{Acl, ErrorCode, NodeCopy, NodeKind, Reply, Request};

@@ -1,4 +1,4 @@
-//! How sessions begin, go on and end, and what becomes of their nodes.
+//! Tests of the session lifecycle, node expiry and the ordering of responses.
 
 use protocol::zookeeper::{Acl, ConnectRequest, ErrorCode, Op, OpCode, Request};
 
@@ -34,11 +34,11 @@ fn a_session_goes_on_over_connections_and_only_with_its_password() {
     server.create(&first, "/e", 1).unwrap();
     let stranger = server.connect_with(&request(first.session, &[1; 16])).1.unwrap();
     assert_eq!(stranger.session, 0);
-    assert!(!server.closed.contains(&first.connection), "who guesses an id throws nobody out");
+    assert!(!server.closed.contains(&first.connection), "a wrong password does not disconnect the owner");
     let second = server.reconnect(&first);
     assert_eq!(second.session, first.session);
     assert!(server.closed.contains(&first.connection));
-    // What comes late over the former connection is not carried out.
+    // A late request on the previous connection is ignored.
     server.send(&first, 9, &Request::Op(Op::Delete { path: "/e", version: -1 }));
     assert!(server.exists(&second, "/e", false));
     server.core.disconnected(second.connection);
@@ -114,13 +114,13 @@ fn nobody_hears_of_what_is_not_safe() {
     server.send(&writer, 1, &Request::Op(create("/new", b"", 0)));
     assert!(server.hear(&writer).is_none());
     server.send(&reader, 1, &Request::Exists { path: "/new", watch: false });
-    assert!(server.hear(&reader).is_none(), "it reads what could be lost");
+    assert!(server.hear(&reader).is_none(), "the read depends on an uncommitted write");
     let bystander = &writer;
     server.send(bystander, 2, &Request::Ping);
-    assert!(server.hear(bystander).is_none(), "answers keep their order");
+    assert!(server.hear(bystander).is_none(), "responses keep their order");
     server.commit();
     assert_eq!([server.hear(&writer), server.hear(&reader)].map(|told| told.unwrap().0.xid), [1, 1]);
-    // Who looks at something else does not wait for strangers.
+    // A read does not wait for another client's unrelated write.
     server.send(&writer, 3, &Request::Op(create("/newer", b"", 0)));
     server.send(&reader, 4, &Request::GetData { path: "/old", watch: false });
     assert_eq!(server.hear(&reader).unwrap().0.xid, 4);
@@ -137,7 +137,7 @@ fn what_cannot_be_appended_has_not_happened_and_its_client_comes_back() {
     server.pass(20_000);
     server.refuses = false;
     let again = server.reconnect(&client);
-    assert_eq!(again.session, client.session, "an end is a write, too");
+    assert_eq!(again.session, client.session, "expiry also needs an append");
     assert!(!server.exists(&again, "/a", false));
 }
 
@@ -171,7 +171,7 @@ fn every_write_waits_for_a_commit_and_no_answer_has_an_earlier_zxid_than_the_las
     let client = server.connect();
     server.commits = false;
     let multi = Request::Multi(vec![create("/a", b"", 0), create("/b", b"", 0)]);
-    // The second and the third one are refused.
+    // The second and third writes are rejected.
     for write in [&multi, &multi, &Request::Op(create("/a", b"", 0))] {
         server.send(&client, 1, write);
         server.send(&client, 2, &Request::Ping);

@@ -1,4 +1,4 @@
-//! Nodes, versions, transactions, rights.
+//! Tests of nodes, versions, transactions, ACLs and quotas.
 
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, OpResult, Reply, Request, Stat, permission};
 
@@ -79,7 +79,7 @@ fn what_cannot_be_is_refused_with_zookeepers_errors() {
     assert_eq!(refused("/a/", 0), ErrorCode::BAD_ARGUMENTS);
     assert_eq!(refused("a", 0), ErrorCode::BAD_ARGUMENTS);
     assert_eq!(refused("/a/b", 9), ErrorCode::BAD_ARGUMENTS);
-    assert_eq!(refused("/a/b", 5), ErrorCode::BAD_ARGUMENTS, "a time to live without a time");
+    assert_eq!(refused("/a/b", 5), ErrorCode::BAD_ARGUMENTS, "TTL mode without a TTL");
     assert_eq!(refused("/e/b", 0), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     server.create(&client, "/a/b", 0).unwrap();
     assert_eq!(server.delete(&client, "/a"), Err(ErrorCode::NOT_EMPTY));

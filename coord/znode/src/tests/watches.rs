@@ -1,4 +1,4 @@
-//! Events: what clients hear, in which order, and what they hear of after they were away.
+//! Tests of watch events: their delivery, their order, and the restoring of watches after a reconnect.
 
 use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
 use protocol::zookeeper::{ErrorCode, Op, Request};
@@ -130,11 +130,11 @@ fn watches_beyond_their_memory_are_refused_and_those_that_were_granted_go_on() {
     assert!(server.exists(&client, "/", false));
     server.create(&other, "/0", 0).unwrap();
     assert_eq!(server.event(&client), Some((Created, "/0".into())));
-    assert!(server.exists(&client, "/0", true), "the event has made room");
+    assert!(server.exists(&client, "/0", true), "the fired watch has released its memory");
 
     let paths = [vec![], vec![], vec![], paths.iter().map(String::as_str).collect(), vec![]];
     let old = Request::SetWatches { relative_zxid: 0, paths };
     server.ask(&other, &old, |_| ()).unwrap();
     server.send(&other, -8, &old);
-    assert_eq!(server.core.figures().watches, granted, "its connection has ended");
+    assert_eq!(server.core.figures().watches, granted, "the other connection was closed");
 }
