@@ -37,14 +37,15 @@ fn main() -> ExitCode {
 
 /// A core file would hold keys, passwords and records.
 fn forbid_core_files() {
-    // SAFETY: the pointer is to a valid rlimit that the kernel reads. To lower a limit does not fail.
+    // SAFETY: the pointer is to a valid rlimit that the kernel only reads. Lowering a limit cannot fail.
     unsafe { libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 }) };
-    // The limit does not hold where a program collects core files: that one gets no memory. A kernel without this file writes none.
+    // The limit is ignored if core dumps are piped to a program, so also exclude all memory from them. A
+    // kernel without this file writes no core dumps.
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
 }
 
-/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their mode. The operator's
-/// choice for the group stays, because nodes and backups may share files through it.
+/// Libraries create files too, such as the objects of a `file://` bucket, and only the umask decides their
+/// mode. The operator's choice for the group stays, because nodes and backups may share files through it.
 fn create_private_files() {
     const OTHERS: libc::mode_t = 0o007;
     // SAFETY: takes no pointers, and cannot fail.

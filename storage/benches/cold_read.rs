@@ -1,13 +1,14 @@
-//! Two ways to send what is only on disk to a socket, compared: direct reads of our own into our own memory, several ahead of the sender,
-//! and the kernel's read-ahead into the page cache with `sendfile`.
+//! Compares two ways to send cold data to a socket: direct I/O with read-ahead in user space, and page cache
+//! read-ahead with `sendfile`.
 //!
-//! Both have one sender that never waits for the disk: helper threads bring the pieces in and tell it. All of that runs on one core, the
-//! receiver on another. Printed are the throughput and the processor time of the sending side for each GB.
+//! In both, helper threads load the chunks, so that the sender does no disk I/O itself. Sender and helpers
+//! share one core, and the receiver has another. Prints the throughput and the sending side's CPU time per
+//! GB.
 //!
-//! `cargo bench -p storage --bench cold_read -- --file FILE`, with a segment of some 100 MiB at least; without `--file` a small one is made and read
-//! for a moment, which shows that the program works and nothing else.
+//! Run `cargo bench -p storage --bench cold_read -- --file FILE` with a segment of several hundred MiB.
+//! Without `--file`, a small file is read briefly as a smoke test.
 
-#![allow(clippy::disallowed_methods, reason = "it measures")]
+#![allow(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use std::{
     collections::VecDeque,
@@ -25,7 +26,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Boundary of memory and position in direct I/O.
+/// The alignment of buffers and file positions for direct I/O.
 const ALIGN: usize = 4096;
 const RUN: Duration = Duration::from_secs(3);
 const RUN_WITHOUT_FILE: Duration = Duration::from_millis(50);
@@ -63,7 +64,7 @@ struct Source {
     path: PathBuf,
     file_bytes: u64,
     piece_bytes: usize,
-    /// Pieces in flight or waiting for the sender.
+    /// The number of chunks that are loading or waiting for the sender.
     ahead: usize,
     run: Duration,
 }
@@ -85,7 +86,7 @@ fn report(name: &str, source: &Source, measured: Measured) {
     );
 }
 
-/// Sends for a while; the sender's threads inherit its core.
+/// Runs one measurement. The helper threads inherit the sender's CPU affinity.
 fn measure(
     source: &Source,
     send: fn(&Source, &mut TcpStream, &AtomicU64) -> io::Result<u64>,
@@ -115,7 +116,7 @@ fn measure(
     measured
 }
 
-/// Runs helpers that bring in piece after piece, and hands the pieces to `send` in their order.
+/// Loads chunks on helper threads, and passes them to `send` in order. Returns the bytes sent.
 fn in_order<T: Send>(
     source: &Source,
     helpers_ns: &AtomicU64,
@@ -131,7 +132,7 @@ fn in_order<T: Send>(
             let (asked, brought, bring_in) = (asked.clone(), brought.clone(), &bring_in);
             scope.spawn(move || {
                 loop {
-                    let Ok(n) = asked.lock().expect("nobody panics under it").recv() else { break };
+                    let Ok(n) = asked.lock().expect("not poisoned").recv() else { break };
                     let _ = brought.send((n, bring_in(n % pieces * source.piece_bytes as u64)));
                 }
                 helpers_ns.fetch_add(thread_processor_time().as_nanos() as u64, Ordering::Relaxed);
@@ -142,15 +143,15 @@ fn in_order<T: Send>(
         let (mut next, mut asked_for) = (0, 0);
         while begun.elapsed() < source.run {
             while asked_for < next + source.ahead as u64 {
-                ask.send(asked_for).expect("the helpers listen");
+                ask.send(asked_for).expect("the helpers are running");
                 waiting.push_back(None);
                 asked_for += 1;
             }
             while !matches!(waiting.front(), Some(Some(_))) {
-                let (n, piece) = arrivals.recv().expect("the helpers live");
+                let (n, piece) = arrivals.recv().expect("the helpers are running");
                 waiting[(n - next) as usize] = Some(piece?);
             }
-            let piece = waiting.pop_front().flatten().expect("it has arrived");
+            let piece = waiting.pop_front().flatten().expect("the first chunk is loaded");
             send(next % pieces * source.piece_bytes as u64, piece)?;
             next += 1;
         }
@@ -163,7 +164,7 @@ fn send_direct(source: &Source, socket: &mut TcpStream, helpers_ns: &AtomicU64) 
     let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&source.path)?;
     let free = std::sync::Mutex::new(Vec::new());
     let bring_in = |position: u64| {
-        let reused = free.lock().expect("nobody panics under it").pop();
+        let reused = free.lock().expect("not poisoned").pop();
         let mut memory: Vec<u8> = reused.unwrap_or_else(|| vec![0; source.piece_bytes + ALIGN]);
         let start = memory.as_ptr().align_offset(ALIGN);
         file.read_exact_at(&mut memory[start..start + source.piece_bytes], position)?;
@@ -171,7 +172,7 @@ fn send_direct(source: &Source, socket: &mut TcpStream, helpers_ns: &AtomicU64) 
     };
     in_order(source, helpers_ns, bring_in, |_, (start, memory)| {
         socket.write_all(&memory[start..start + source.piece_bytes])?;
-        free.lock().expect("nobody panics under it").push(memory);
+        free.lock().expect("not poisoned").push(memory);
         Ok(())
     })
 }
@@ -181,7 +182,8 @@ fn send_from_page_cache(source: &Source, socket: &mut TcpStream, helpers_ns: &At
     advise(&file, 0, 0, libc::POSIX_FADV_DONTNEED)?;
     let bring_in = |position: u64| {
         advise(&file, position, source.piece_bytes, libc::POSIX_FADV_WILLNEED)?;
-        // A read waits for its page: of the last one, and of those before it in case it came first.
+        // Reading a byte blocks until its page is loaded. Pages may load out of order, so read one every 64
+        // KiB.
         for at in (0..source.piece_bytes).step_by(64 << 10).map(|at| at + (64 << 10) - 1) {
             file.read_exact_at(&mut [0], position + at as u64)?;
         }
@@ -198,13 +200,13 @@ fn send_from_page_cache(source: &Source, socket: &mut TcpStream, helpers_ns: &At
                 return Err(io::Error::last_os_error());
             }
         }
-        // Read once: the page cache is not to fill with it.
+        // The data is read only once, and should not fill the page cache.
         advise(&file, position, source.piece_bytes, libc::POSIX_FADV_DONTNEED)
     })
 }
 
 fn advise(file: &File, position: u64, len: usize, advice: i32) -> io::Result<()> {
-    // SAFETY: a call with an open descriptor and plain numbers.
+    // SAFETY: the descriptor is open, and the call takes no pointers.
     match unsafe { libc::posix_fadvise(file.as_raw_fd(), position as i64, len as i64, advice) } {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),
@@ -213,12 +215,12 @@ fn advise(file: &File, position: u64, len: usize, advice: i32) -> io::Result<()>
 
 fn thread_processor_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the structure lives through the call, which fills it.
+    // SAFETY: `time` outlives the call, which writes to it.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Best effort: on a machine with one core there is nothing to choose.
+/// Best effort: the core may not exist.
 fn pin_to_core(core: usize) {
     // SAFETY: a `cpu_set_t` of zeros is the empty set, and the kernel only reads it during the call.
     unsafe {

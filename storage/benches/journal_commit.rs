@@ -1,8 +1,10 @@
-//! What a commit costs on the disk of the temporary directory (or of `BENCH_DIR`): the two ways to make a write durable, the journal
-//! itself, and its checksums. Prints a table; `cargo bench -p storage --bench journal_commit`. With `--test`, as with
-//! `cargo test`, everything is done a few times.
+//! Measures commit latency on the disk of `BENCH_DIR` or the temporary directory: fdatasync against O_DSYNC,
+//! the journal itself, and its checksums.
+//!
+//! Run `cargo bench -p storage --bench journal_commit`. With `--test`, or under `cargo test`, it runs only a
+//! few iterations.
 
-#![allow(clippy::disallowed_methods, reason = "it measures")]
+#![allow(clippy::disallowed_methods, reason = "benchmarks read the clock")]
 
 use glommio::{LocalExecutorBuilder, Placement};
 use protocol::records::CRC_START;
@@ -19,12 +21,12 @@ use storage::{
 };
 use uuid::Uuid;
 
-/// glommio takes "preempted before anything ran" for "nothing to run" and sleeps although work is ready: the longer the timer the more seldom, and
-/// whatever sleeps all the same goes on at the next beat.
+/// glommio mistakes "preempted before anything ran" for "nothing to run", and sleeps although tasks are
+/// ready. A longer timer makes this rarer, and `HEARTBEAT` wakes the executor when it still happens.
 const PREEMPT_TIMER: Duration = Duration::from_millis(10);
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// How often something is done: `rounds` times, or a few times if it is only to be shown that it works, as `cargo test` wants it.
+/// The number of iterations: `rounds` in a benchmark, and 10 in a smoke test.
 fn rounds(rounds: usize) -> usize {
     let is_given = |wanted| std::env::args().any(|argument| argument == wanted);
     if is_given("--bench") && !is_given("--test") { rounds } else { 10 }
@@ -58,7 +60,7 @@ fn main() {
     checksums();
 }
 
-/// Writes of `bytes` to a zero-filled file of 64 MiB, one after the other, both ways.
+/// Times sequential writes of `bytes` to a zero-filled 64 MiB file, with fdatasync and with O_DSYNC.
 async fn raw(disk: &DirectDisk, dir: &Path, bytes: usize) {
     const FILE_BYTES: u64 = 64 << 20;
     let path = dir.join("raw");
@@ -71,7 +73,7 @@ async fn raw(disk: &DirectDisk, dir: &Path, bytes: usize) {
     buffer.fill(0x5a);
     let buffer = buffer.freeze();
     let rounds = rounds(if bytes > 100_000 { 1000 } else { 3000 });
-    // Turn about, so that a noisy neighbour hits both.
+    // Alternate the two methods, so that background noise affects both.
     let (mut synced, mut through) = (Vec::new(), Vec::new());
     for i in 0..rounds {
         let pos = (i * bytes) as u64 % (FILE_BYTES - bytes as u64 + 1) / 4096 * 4096;
@@ -101,7 +103,8 @@ fn report(what: &str, bytes: usize, mut times: Vec<Duration>) {
     );
 }
 
-/// Batches of `bytes` through the journal, each waited for, `in_flight` at a time; a flusher that is always done at once.
+/// Times durable journal appends of `bytes` from `in_flight` concurrent tasks. Journal space is released
+/// immediately, as if the flusher never lagged.
 async fn journal(disk: &DirectDisk, dir: &Path, bytes: usize, in_flight: usize) {
     let dir = dir.join(format!("journal-{bytes}-{in_flight}"));
     let config = JournalConfig { initial_files: 4, ..JournalConfig::new(Uuid::from_u128(1), 0) };
@@ -130,7 +133,7 @@ async fn journal(disk: &DirectDisk, dir: &Path, bytes: usize, in_flight: usize) 
                 for _ in 0..rounds {
                     let start = Instant::now();
                     let appended =
-                        journal.add_entry(&header, Durability::Sync, &[&payload], |_| {}).expect("room");
+                        journal.add_entry(&header, Durability::Sync, &[&payload], |_| {}).expect("the journal has capacity");
                     journal.durable(appended.commit).await.expect("durable");
                     times.push(start.elapsed());
                     journal.release(journal.durable_end());
@@ -156,7 +159,7 @@ async fn journal(disk: &DirectDisk, dir: &Path, bytes: usize, in_flight: usize) 
     run.await.expect("no disk error");
 }
 
-/// CPU time of the process, from the kernel's own account.
+/// The user and system CPU time of the process.
 fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("procfs");
     let fields: Vec<&str> = stat.rsplit(')').next().expect("fields").split_whitespace().collect();
@@ -164,7 +167,7 @@ fn cpu_time() -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// The checksum of a payload, against deriving it from the record batch's own.
+/// Compares computing a payload's checksum with deriving it from the record batch's CRC.
 fn checksums() {
     let payload = vec![0x33u8; 1 << 20];
     let time = |what: &str, mut work: Box<dyn FnMut() -> u32 + '_>| {

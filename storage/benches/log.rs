@@ -1,5 +1,5 @@
-//! Appends to a partition over the journal on the simulated disk (what the processor does, without a disk's waits), index look-ups, and
-//! answers to fetches from the cache.
+//! CPU benchmarks on the simulated disk: appends through the journal, index lookups, and fetch responses from
+//! the cache.
 
 use bytes::Bytes;
 use divan::{Bencher, counter::BytesCount};
@@ -52,7 +52,7 @@ fn store() -> (LocalPool, ShardStore<SimDisk>, PartitionLog<SimDisk>) {
     for task in store.run() {
         pool.spawner().spawn_local(async move { task.await.expect("nothing fails") }).expect("the pool runs");
     }
-    let log = store.partition(&spec.id()).expect("it was wanted");
+    let log = store.partition(&spec.id()).expect("the partition was opened");
     (pool, store, log)
 }
 
@@ -71,18 +71,18 @@ const CONTEXT: AppendContext = AppendContext {
     transaction_version: 0,
 };
 
-/// By records per batch and bytes per value.
+/// The arguments are records per batch and bytes per value.
 #[divan::bench(args = [(1, 100), (100, 100), (256, 1024)], min_time = 1)]
 fn append(bencher: Bencher, (records, value_bytes): (usize, usize)) {
     let (mut pool, store, log) = store();
     let batch = batch(records, value_bytes);
-    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
+    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a valid batch");
     let mut appended = 0;
     bencher.counter(BytesCount::new(batch.len())).bench_local(|| {
         if !store.has_room() {
             pool.run_until(store.wait_for_room());
         }
-        black_box(log.append(&batch, &validated, CONTEXT)).expect("there is room");
+        black_box(log.append(&batch, &validated, CONTEXT)).expect("the store has capacity");
         appended += 1;
         if appended % 1000 == 0 {
             pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW))).expect("nothing fails");
@@ -90,15 +90,15 @@ fn append(bencher: Bencher, (records, value_bytes): (usize, usize)) {
     });
 }
 
-/// From the cache to the segments of an answer: what a fetch does besides sending.
-/// By commits and records per commit.
+/// Reads from the cache and encodes a fetch response, without sending it. The arguments are commits and
+/// records per commit.
 #[divan::bench(args = [(1, 1), (64, 16), (1000, 1)])]
 fn assemble_fetch(bencher: Bencher, (batches, records): (usize, usize)) {
     let (mut pool, store, log) = store();
     let batch = batch(records, 1000);
-    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a sound batch");
+    let validated = validate(&batch, &ValidationLimits::default(), NOW).expect("a valid batch");
     for _ in 0..batches {
-        let appended = log.append(&batch, &validated, CONTEXT).expect("there is room");
+        let appended = log.append(&batch, &validated, CONTEXT).expect("the store has capacity");
         pool.run_until(store.durable(appended.commit)).expect("durable");
     }
     let end = log.offsets().high_watermark;
@@ -113,7 +113,7 @@ fn assemble_fetch(bencher: Bencher, (batches, records): (usize, usize)) {
     });
 }
 
-/// In the index of a 1 GiB segment.
+/// Looks up offsets in the index of a 1 GiB segment.
 #[divan::bench]
 fn look_up(bencher: Bencher) {
     let mut index = SegmentIndex::default();

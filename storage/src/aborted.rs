@@ -1,18 +1,20 @@
-//! The entries of the indexes of aborted transactions, which segments and chunks both have.
+//! Entries of the aborted transaction index, shared by segments and chunks.
 
 use crate::types::{Offset, ProducerId};
 
-/// An aborted transaction, and where it ended.
+/// An aborted transaction and the offset of its abort marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Aborted {
     pub producer_id: ProducerId,
     pub first_offset: Offset,
     pub marker: Offset,
-    /// First offset of the oldest transaction that was open when this one had ended, or the offset behind the marker: those that are aborted later begin there or behind.
+    /// The last stable offset right after the abort: the first offset of the oldest open transaction, or the
+    /// offset after the marker. Transactions that are aborted later start at or after it.
     pub last_stable_offset: Offset,
 }
 
-/// Adds those of `entries` that a reader has to know of who has read from `from` up to `next_offset`. Answers whether later entries are of no interest.
+/// Appends the entries that overlap the offsets `from..next_offset` to `found`. Returns true if no later
+/// entry can overlap.
 pub(crate) fn gather(
     entries: &[Aborted],
     from: Offset,

@@ -1,11 +1,12 @@
-//! Two clocks, as types that the compiler tells apart, and the guard between the wall clock and what is deleted by it.
+//! Distinct types for monotonic and wall clock time, and a guard that protects deletion from wall clock
+//! jumps.
 //!
-//! Somebody may set the wall clock, forwards or backwards, by any amount, at any time. So
+//! The wall clock can be set forwards or backwards by any amount at any time. Therefore:
 //!
-//! - every deadline, session, interval and "since when" is a [`MonotonicMs`];
-//! - a [`WallClockMs`] is for what is stored or shown: timestamps of records, of commits, of groups;
-//! - what deletes data by stored timestamps (retention, compaction, expiry of committed offsets) takes a [`ProvenWallClockMs`], which only the
-//!   [`ClockGuard`] gives: the wall clock without the jumps that it has just made.
+//! - deadlines, sessions, intervals and ages use [`MonotonicMs`];
+//! - stored or displayed timestamps (of records, commits and groups) use [`WallClockMs`];
+//! - deletion by stored timestamps (retention, compaction, offset expiry) requires a [`ProvenWallClockMs`].
+//!   It comes only from the [`ClockGuard`], and excludes recent jumps.
 
 mod guard;
 
@@ -29,7 +30,7 @@ macro_rules! point_in_time {
         impl Add<i64> for $name {
             type Output = Self;
 
-            /// So many ms later; at the end of time it stays.
+            /// Adds milliseconds, saturating on overflow.
             fn add(self, ms: i64) -> Self {
                 Self(self.0.saturating_add(ms))
             }
@@ -44,35 +45,38 @@ macro_rules! point_in_time {
 }
 
 point_in_time! {
-    /// Milliseconds on a clock that nobody sets. Where it began is anybody's guess, so it means nothing to another process, nor after a restart. It stands
-    /// still while the machine is suspended: nobody could send a heartbeat then.
+    /// Milliseconds on a monotonic clock. The origin is arbitrary, so a value is meaningless in another
+    /// process or after a restart. The clock stops while the machine is suspended, when no heartbeats can
+    /// arrive either.
     MonotonicMs
 }
 point_in_time! {
-    /// Milliseconds since the epoch, as the wall clock shows them. Two of them have no difference, because the clock may have been set between them.
+    /// Wall clock time in milliseconds since the epoch. It does not implement `Sub`, because the clock may
+    /// have been set between two readings.
     WallClockMs
 }
 point_in_time! {
-    /// Milliseconds since the epoch, by which data may be deleted. See [`ClockGuard`].
+    /// Wall clock time that is safe for deletion decisions, in milliseconds since the epoch. See
+    /// [`ClockGuard`].
     ProvenWallClockMs
 }
 
 impl MonotonicMs {
-    /// Later than any other.
+    /// A deadline that never expires.
     pub const NEVER: Self = Self(i64::MAX);
 }
 
 impl Sub for MonotonicMs {
     type Output = i64;
 
-    /// The ms between the two.
+    /// The elapsed time in ms.
     fn sub(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
 impl ProvenWallClockMs {
-    /// How long ago a stored timestamp was, in ms; negative if it is still to come.
+    /// The age of a stored timestamp in ms; negative if it is in the future.
     pub const fn since(self, timestamp_ms: i64) -> i64 {
         self.0.saturating_sub(timestamp_ms)
     }

@@ -1,6 +1,7 @@
-//! Typed topic configuration as far as a partition log and the append path need it.
+//! The typed topic configs that a partition log and the append path need.
 //!
-//! Names and defaults are Kafka's (`LogConfig.java`); the broker resolves texts, synonyms and ranges and hands the values over.
+//! Names and defaults are Kafka's (`LogConfig.java`). The broker parses the values, resolves synonyms and
+//! validates ranges.
 
 pub use protocol::records::TimestampType;
 
@@ -9,18 +10,13 @@ use crate::planted::Planted;
 /// `compression.type` of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TopicCompression {
-    /// Keep what the producer sent.
+    /// Keeps the producer's compression.
     #[default]
     Producer,
-    /// Store without compression.
     Uncompressed,
-    /// Store gzip.
     Gzip,
-    /// Store snappy.
     Snappy,
-    /// Store LZ4.
     Lz4,
-    /// Store zstd.
     Zstd,
 }
 
@@ -42,59 +38,62 @@ pub struct Tiering {
 /// The configuration of one topic, shared by the logs of all its partitions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
-    /// `segment.bytes`: a segment is rolled before it grows beyond this. Bytes.
+    /// `segment.bytes`: a segment is rolled before it exceeds this size.
     pub segment_bytes: u64,
-    /// `segment.ms`: a segment whose first record is older than this is rolled. Milliseconds.
+    /// `segment.ms`: a segment whose first record is older than this is rolled.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: at most this much is taken off `segment_ms`, so that segments do not all roll together. Milliseconds.
+    /// `segment.jitter.ms`: the maximum jitter subtracted from `segment_ms`, so that segments do not all roll
+    /// together.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: a segment is rolled when its offset index would outgrow this. Bytes.
+    /// `segment.index.bytes`: a segment is rolled when its offset index would exceed this size.
     pub segment_index_bytes: u64,
-    /// `index.interval.bytes`: distance between two index entries. Bytes.
+    /// `index.interval.bytes`: the distance between two index entries.
     pub index_interval_bytes: u64,
-    /// `cleanup.policy` holds `delete`: retention by time and size applies.
+    /// `cleanup.policy` includes `delete`: retention by time and size applies.
     pub cleanup_delete: bool,
-    /// `cleanup.policy` holds `compact`.
+    /// `cleanup.policy` includes `compact`.
     pub cleanup_compact: bool,
-    /// `min.cleanable.dirty.ratio`: the share of the log that must be dirty before it is compacted. 0 to 1.
+    /// `min.cleanable.dirty.ratio`: the fraction of the log, from 0 to 1, that must be dirty before it is
+    /// compacted.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: a record younger than this is not compacted. Milliseconds.
+    /// `min.compaction.lag.ms`: a record younger than this is not compacted.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: a record older than this makes the log due for compaction, whatever its ratio. Milliseconds.
+    /// `max.compaction.lag.ms`: a record older than this makes the log due for compaction, regardless of its
+    /// dirty ratio.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: for how long a compacted log keeps tombstones and transaction markers. Milliseconds.
+    /// `delete.retention.ms`: how long a compacted log keeps tombstones and transaction markers.
     pub delete_retention_ms: i64,
-    /// `retention.ms`; negative means for ever. Milliseconds.
+    /// `retention.ms`; negative means no limit.
     pub retention_ms: i64,
-    /// `retention.bytes` of one partition; negative means no limit. Bytes.
+    /// `retention.bytes`, per partition; negative means no limit.
     pub retention_bytes: i64,
-    /// `max.message.bytes`: the largest batch that is accepted. Bytes.
+    /// `max.message.bytes`: the largest batch that is accepted.
     pub max_message_bytes: u32,
-    /// `max.decompressed.message.bytes`: the largest record that is accepted in a compressed batch. Bytes.
+    /// `max.decompressed.message.bytes`: the largest record that is accepted in a compressed batch.
     pub max_decompressed_message_bytes: u32,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`. Milliseconds.
+    /// `message.timestamp.before.max.ms`.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`. Milliseconds.
+    /// `message.timestamp.after.max.ms`.
     pub timestamp_after_max_ms: i64,
     /// `compression.type`.
     pub compression: TopicCompression,
     /// `min.insync.replicas`.
     pub min_insync_replicas: u32,
-    /// `flush.messages`: sync at least after so many records.
+    /// `flush.messages`: the maximum number of records between syncs.
     pub flush_messages: i64,
-    /// `flush.ms`: sync at least so often. Milliseconds.
+    /// `flush.ms`: the maximum time between syncs.
     pub flush_ms: i64,
-    /// `migration.source` is set: the log is a copy that grows with its original in another cluster, and takes nothing from producers.
+    /// `migration.source` is set: the log mirrors one in another cluster, and rejects writes from producers.
     pub is_mirror: bool,
-    /// The log may grow into the space that `low_space_bytes` keeps free, as far as nothing else needs it.
+    /// Whether the log may use the space that `low_space_bytes` reserves, unless it is needed otherwise.
     pub uses_reserve: bool,
     /// Set if the topic is tiered.
     pub tiering: Option<Tiering>,
-    /// How often tiering was disabled.
+    /// The number of times that tiering has been disabled.
     pub tiering_epoch: u64,
-    /// The rule that is left out, for tests of tests. No config.
+    /// A planted bug, which verifies that tests detect errors. Not a topic config.
     pub planted: Planted,
 }
 

@@ -1,4 +1,4 @@
-//! The data directory as a whole: one broker at a time, and a format that this program knows. Called once at start, before any shard runs.
+//! Locks a data directory and checks its format version. This runs once at startup, before any shard.
 
 use std::{
     ffi::OsStr,
@@ -10,7 +10,8 @@ use std::{
     time::SystemTime,
 };
 
-/// A version of everything that nodes store and exchange. A directory has the lowest one that describes its contents.
+/// A version of everything that nodes store and exchange. A directory has the lowest one that describes its
+/// contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FormatVersion(pub u32);
 
@@ -21,7 +22,7 @@ impl FormatVersion {
     pub const V2: FormatVersion = FormatVersion(2);
     /// Release 0.4.0, once its upgrade is finalized.
     pub const V3: FormatVersion = FormatVersion(3);
-    /// The newest one that this program supports.
+    /// The newest version that this release supports.
     pub const NEWEST: FormatVersion = FormatVersion::V3;
 
     /// The version that a feature level stands for. Clusters of version 1 have no level.
@@ -38,7 +39,7 @@ impl fmt::Display for FormatVersion {
 
 const LOCK_FILE: &str = ".lock";
 const FORMAT_FILE: &str = "format";
-/// What holds credentials or clients' data. Older releases left it readable by all users.
+/// The entries that hold credentials or client data. Older releases left them world-readable.
 const PRIVATE_ENTRIES: [&str; 7] =
     ["metadata.log", "metadata.log.new", "moves", "reassigned", "shards", "strays", "topics"];
 /// The permission bits of the group and of others.
@@ -47,44 +48,40 @@ const NOT_OWNER: u32 = 0o077;
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another broker has it.
+    /// Another broker holds the lock.
     #[error("{} is in use by another broker, which holds the lock on {LOCK_FILE}", .0.display())]
     Locked(PathBuf),
-    /// A newer program wrote it.
+    /// The directory was written by a newer release.
     #[error("{} has format version {found}, but this broker supports up to {}: use a newer broker version", path.display(), FormatVersion::NEWEST)]
     NewerFormat {
-        /// The directory.
         path: PathBuf,
-        /// Its version.
         found: u32,
     },
-    /// Its format file is no format file.
+    /// The format file cannot be parsed.
     #[error("{} is not a data directory of this broker: its \"{FORMAT_FILE}\" file is invalid", .0.display())]
     UnknownFormat(PathBuf),
-    /// There are files in it, but no format file.
+    /// The directory has unrelated files and no format file.
     #[error("{} is not empty and is not a data directory of this broker; use a new subdirectory of it", .0.display())]
     Foreign(PathBuf),
-    /// It belongs to a broker of Apache Kafka.
+    /// The directory belongs to an Apache Kafka broker.
     #[error("{} contains Apache Kafka data, which this broker cannot open and has not modified: use a new directory", .0.display())]
     OfKafka(PathBuf),
-    /// The system refuses.
     #[error("cannot open the data directory {}: {source}{}", path.display(), permission_hint(source))]
     Io {
-        /// The directory.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
 }
 
-/// A data directory that this process has locked; the lock lasts as long as the value.
+/// A locked data directory. The lock is released on drop.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     _lock: File,
 }
 
-/// Creates the directory if there is none, locks it, checks its format, and restricts existing data to its owner.
+/// Creates the directory if there is none, locks it, checks its format, and restricts existing data to its
+/// owner.
 ///
 /// # Errors
 /// See [`DataDirError`].
@@ -119,12 +116,12 @@ pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
 }
 
 impl DataDir {
-    /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// When a broker last wrote to its journals or checkpoints here, by the file system; none if it never has. To be asked before any shard runs.
+    /// The latest modification time of the journals and checkpoints, if there are any. Must be called before
+    /// any shard runs.
     pub fn last_written(&self) -> Option<SystemTime> {
         let entries =
             |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -148,7 +145,8 @@ fn restrict_to_owner(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))
 }
 
-/// Raises the format version of a directory that this process has [opened](open), durably. It is never lowered.
+/// Raises the format version of a directory that this process has [opened](open), durably. It is never
+/// lowered.
 ///
 /// # Errors
 /// The format file cannot be read or written.
@@ -173,7 +171,7 @@ fn parse_format(text: &str) -> Option<FormatVersion> {
     text.strip_prefix("version: ")?.trim_end().parse().ok().map(FormatVersion)
 }
 
-/// Reports what would keep [`open`] from opening or creating the directory, except that it is in use. Writes nothing.
+/// Runs the checks of [`open`], except for the lock, without writing anything.
 pub fn check(path: &Path) -> Result<(), DataDirError> {
     let failed = |source| DataDirError::Io { path: path.to_owned(), source };
     let absolute = std::path::absolute(path).map_err(failed)?;
@@ -206,13 +204,14 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
         Err(_) => {
             for entry in fs::read_dir(path).map_err(failed)? {
                 let name = entry.map_err(failed)?.file_name();
-                // A file system's root has this directory; the other is left by a crash in the next lines.
+                // `lost+found` exists at the root of a file system, and a crash in `write_format` leaves
+                // `format.tmp`.
                 let is_harmless = [LOCK_FILE, "lost+found", "format.tmp"].iter().any(|known| name == *known);
                 // The container image has these mount points in `/var/lib/kafka` and `/bitnami/kafka`.
                 let is_unused = (name == "data" || name == "logs")
                     && fs::read_dir(path.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
                 if !is_harmless && !is_unused && !is_configuration(&name) {
-                    // Of our own files this one is made after the format.
+                    // This broker writes its own `meta.properties` only after the format file.
                     let is_kafkas = path.join("meta.properties").exists();
                     let foreign = if is_kafkas { DataDirError::OfKafka } else { DataDirError::Foreign };
                     return Err(foreign(path.to_owned()));
@@ -223,7 +222,7 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
     }
 }
 
-/// People keep the configuration beside the data, and have the broker write its log and the ready file there.
+/// Operators may keep the configuration, the broker's log output and the ready file in the data directory.
 fn is_configuration(name: &OsStr) -> bool {
     let extension = Path::new(name).extension().and_then(OsStr::to_str).unwrap_or_default();
     name != "meta.properties" && ["properties", "toml", "json", "log"].contains(&extension)
@@ -236,7 +235,7 @@ fn write_format(path: &Path, version: FormatVersion) -> io::Result<()> {
 /// Replaces the file `name` in the directory `path`, atomically and durably.
 ///
 /// # Errors
-/// It cannot be written.
+/// The file cannot be written.
 pub fn write_file(path: &Path, name: &str, text: &str) -> io::Result<()> {
     let temporary = path.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;

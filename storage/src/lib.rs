@@ -2,11 +2,11 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`clock`] | wall clock and monotonic clock as types of their own; what guards deletion against a clock that jumps |
-//! | [`types`] | offsets, epochs, ids as types of their own |
+//! | [`clock`] | distinct types for wall clock and monotonic time; protection of deletion against clock jumps |
+//! | [`types`] | newtypes for offsets, epochs and ids |
 //! | [`error`] | the crate's errors |
 //! | [`config`] | a topic's configuration, typed |
-//! | `aborted`, `read_outcome` | what logs and their chunks both return |
+//! | `aborted`, `read_outcome` | result types that local logs and tiered chunks share |
 //! | [`disk`] | the [`disk::Disk`] trait; the real disk (direct I/O) and the simulated one |
 //! | [`journal`] | the ring of preallocated files that makes appends of all partitions durable |
 //! | [`retained`] | journal files that are kept instead of being copied, while the disk is saturated |
@@ -14,10 +14,10 @@
 //! | [`partition`] | one partition's log: segments, indexes, producer state, epochs; append, read, recover, truncate, compact |
 //! | [`store`] | one shard: its partitions over its journal; tail cache, flusher, checkpoints, recovery, retention |
 //! | [`data_dir`] | lock and format of the data directory |
-//! | [`wake`] | waiting within an executor |
+//! | [`wake`] | wakeups between the tasks of one executor |
 //! | [`window`] | how much I/O a disk can have in flight without delaying commits |
 //! | [`remote`] | tiered storage: the objects in a bucket, and reading them |
-//! | [`planted`], [`sweep`] | for the tests of all crates: rules that they can leave out, and how many seeds they try |
+//! | [`planted`], [`sweep`] | test support for all crates: planted bugs, and the number of seeds to run |
 
 mod aborted;
 pub mod clock;

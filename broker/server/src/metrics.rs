@@ -1,4 +1,4 @@
-//! What a shard adds to the metrics: its own figures, and those of all that it has.
+//! Collects the metrics of a shard and all its components.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! Startup and shutdown of a shard, in the order of its parts.
+//! The main task of a shard: starts its components in order, and stops them at shutdown.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::TcpListener;
@@ -51,16 +51,16 @@ use crate::shard::quotas::ClientQuotas;
 use crate::shard::{Replication, Shard};
 use crate::zookeeper::{self, relay};
 
-/// Work that the process does on the controller's shard during its startup.
+/// Work that the process runs on the controller shard during startup.
 pub type Hook = Box<dyn FnOnce(Rc<Shard>) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// The inputs of one shard, which are sent to its thread.
 pub struct ShardTask {
-    /// Its end of the mesh.
+    /// This shard's endpoint of the mesh.
     pub seed: MeshSeed<Shard>,
-    /// What all shards share.
+    /// The state that all shards share.
     pub info: Arc<BrokerInfo>,
-    /// The keys of OAUTHBEARER tokens.
+    /// The keys that verify OAUTHBEARER tokens.
     pub token_keys: Arc<KeysInUse>,
     /// The bucket of tiered storage.
     pub bucket: Option<Box<dyn Bucket + Send>>,
@@ -82,11 +82,12 @@ pub struct ShardTask {
     pub open_in_broker: Arc<AtomicUsize>,
     /// The connection limits by client address.
     pub per_ip: Option<Arc<PerIpLimits>>,
-    /// The authorizer is off by default, which must not open a cluster that has used it.
+    /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, which must
+    /// not expose a secured cluster.
     pub forbids_acls: bool,
     /// Runs in the background once the shard listens.
     pub on_listening: Option<Hook>,
-    /// Completes before the shard reports that it serves.
+    /// Completes before the shard reports `Phase::Serving`.
     pub provision: Option<Hook>,
     /// The phase that the main thread permits.
     pub phases: watch::Receiver<Phase>,
@@ -114,7 +115,7 @@ impl ShardTask {
         let id = self.seed.id();
         let pulse = info.pulses[id.0].clone();
         runtime::spawn(pulse.clone().run());
-        // Starting and stopping are work as requests are: the guard must not let the shard sleep over them.
+        // Startup and shutdown count as in-flight work, so that the watchdog wakes the shard if they stall.
         let starting = pulse.begin();
         // A shard also writes to the other directories, when it moves a replica.
         for path in info.data_dirs.paths().filter(|_| runtime::disk::uses_glommio(info.file_access)) {
@@ -279,7 +280,7 @@ impl ShardTask {
     }
 }
 
-/// Loads the metadata and opens the logs. The mesh is running.
+/// Loads the metadata and opens the logs. The mesh must be running.
 async fn load(shard: &Rc<Shard>) -> Result<(), Error> {
     let info = &shard.broker;
     let path = info.data_dirs.path(shard.directory());
@@ -306,7 +307,7 @@ fn session_limits(info: &BrokerInfo) -> SessionLimits {
 }
 
 async fn enter(phases: &mut watch::Receiver<Phase>, phase: Phase) {
-    // An error means that the main thread is gone, and with it the process.
+    // An error means that the main thread has exited, so the process is ending.
     let _ = phases.wait_for(|current| *current >= phase).await;
 }
 

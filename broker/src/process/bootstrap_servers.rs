@@ -1,6 +1,7 @@
-//! Turns `controller.quorum.bootstrap.servers` into a list of voters by asking each server for its node id.
+//! Turns `controller.quorum.bootstrap.servers` into a list of voters by querying each server for its node id.
 //!
-//! A controller answers the same question while it asks. The result is kept in the data directory, so that later starts need only a majority.
+//! A controller responds to the queries of others while it runs its own. The result is stored in the data
+//! directory, so that later starts need only a majority.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,10 +23,10 @@ const LOGGER: &str = "broker::process::bootstrap_servers";
 const FILE: &str = "controllers";
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// After this time, a node that cannot found a quorum continues with a majority of the servers.
+/// After this time, a node that is not bootstrapping a new quorum continues with a majority of the servers.
 const MAJORITY_AFTER: Duration = Duration::from_secs(10);
 
-/// Sets `controller_quorum_voters`, unless that is given. The data directory is locked.
+/// Sets `controller_quorum_voters`, unless it is configured. The data directory must be locked.
 pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
     let servers = config.controller_quorum_bootstrap_servers.0.clone();
     if servers.is_empty() || !config.controller_quorum_voters.is_empty() {
@@ -74,7 +75,7 @@ fn ask(config: &Config, servers: Vec<HostPort>, known: QuorumVoters) -> Result<Q
     let needs_all = config.process_roles.controller() && !has_cluster;
     let asked = runtime::block_on(async move {
         let cluster = Cluster::new(Some(info), ShardId(0), 0, Budget::new(0), Arc::default());
-        cluster::listen(&cluster, sockets.pop().expect("one was asked for"))?;
+        cluster::listen(&cluster, sockets.pop().expect("one socket was bound"))?;
         Ok(identify_all(&cluster, &servers, known, needs_all).await)
     });
     asked.flatten().map_err(|error| Error::system("cannot listen for cluster nodes", error))

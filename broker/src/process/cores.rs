@@ -2,7 +2,7 @@
 
 use broker_config::Cores;
 
-/// The cores to run on, or a sentence that names those that cannot be used.
+/// Returns the cores to run on, or an error message that names the unusable ones.
 pub fn chosen(wanted: &Cores, allowed: &[usize], on_machine: usize) -> Result<Vec<usize>, String> {
     let Cores::List(wanted) = wanted else { return Ok(allowed.to_vec()) };
     let unusable: Vec<usize> = wanted.iter().copied().filter(|core| !allowed.contains(core)).collect();
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn cores_that_the_machine_lacks_are_named() {
-        let error = chosen(&Cores::List((0..8).collect()), &[0, 1], 2).expect_err("refused");
+        let error = chosen(&Cores::List((0..8).collect()), &[0, 1], 2).expect_err("rejected");
         assert_eq!(
             error,
             "--cores 0-7 cannot be used: this machine has no cores 2-7; available: --cores 0-1"
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn cores_outside_the_affinity_mask_are_told_apart_from_absent_ones() {
-        let error = chosen(&Cores::List(vec![0, 1, 9]), &[0, 2, 3], 4).expect_err("refused");
+        let error = chosen(&Cores::List(vec![0, 1, 9]), &[0, 2, 3], 4).expect_err("rejected");
         assert_eq!(
             error,
             "--cores 0-1,9 cannot be used: this machine has no core 9, and the process's affinity mask \

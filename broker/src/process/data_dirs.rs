@@ -1,4 +1,5 @@
-//! Opens and locks the data directories at startup, and decides which of them are offline. See [`broker_config::directories`].
+//! Opens and locks the data directories at startup, and decides which of them are offline. See
+//! [`broker_config::directories`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use super::disk_watch;
 
 const LOGGER: &str = "broker::process::data_dirs";
 
-/// The online directories, locked as long as this lives.
+/// The locks on the online directories, released on drop.
 pub(super) struct Locks(Vec<DataDir>);
 
 impl Locks {
@@ -68,7 +69,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
         Some(list) => list,
         None if extras.is_empty() => return Ok((Locks(locks), dirs)),
         None => {
-            // The node's id is durable before a marker has it.
+            // The node id must be durable before a marker refers to it.
             let list = DirectoryList { node: Uuid::new_v4(), directories: Vec::new() };
             list.write(primary).map_err(failed_in(primary))?;
             list
@@ -82,7 +83,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
             None => set_up(&mut list, path)?,
         };
         let listed = list.by_id(marker.id).expect("it was found or set up");
-        // Writing the marker shows whether the disk takes writes.
+        // Rewriting the marker tests whether the disk accepts writes.
         let opened = data_dir::open(path).and_then(|lock| match marker.write(path) {
             Err(source) if source.kind() != io::ErrorKind::StorageFull => {
                 Err(DataDirError::Io { path: path.clone(), source })
@@ -125,7 +126,8 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     Ok((Locks(locks), dirs))
 }
 
-/// The marker of each of `paths` that may be used. Updates the list with where its directories are, and why the others are offline.
+/// Reads the marker of each usable directory in `paths`. Updates `list` with the current paths, and with the
+/// reasons why directories are offline.
 fn find(
     list: &mut DirectoryList,
     paths: &[PathBuf],
@@ -136,7 +138,7 @@ fn find(
         listed.problem =
             if is_configured { "it is empty or not mounted" } else { "it is not configured" }.to_owned();
     }
-    // Reading a failed one could hang.
+    // Reading a failed directory could hang.
     let failed: Vec<&PathBuf> = paths
         .iter()
         .filter(|path| list.at(path).is_some_and(|listed| listed.state == DirectoryState::Failed))
@@ -186,7 +188,7 @@ fn find(
     Ok(found)
 }
 
-/// The entry of a directory. It is added if a crash or a restore has kept it out of the list.
+/// Returns a directory's list entry, and adds it if it is missing after a crash or a restore.
 fn entry<'l>(list: &'l mut DirectoryList, id: Uuid, path: &Path) -> &'l mut ListedDirectory {
     if list.by_id(id).is_none() {
         let (path, state) = (path.to_owned(), DirectoryState::Active);
@@ -219,13 +221,14 @@ fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Erro
     Ok(marker)
 }
 
-/// The controller then takes the whole node for a restored one, and counts on none of its replicas.
+/// Makes the controller treat the whole node as restored, so that it trusts none of its replicas.
 fn forget_registration(primary: &Path) -> io::Result<()> {
     let Some(known) = identity::read(primary)? else { return Ok(()) };
     identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..known })
 }
 
-/// Makes earlier backups of single directories recognizable. All shards have opened their logs and not appended yet, or have closed them.
+/// Advances the generations, so that an older backup of a single directory can be detected. All shards must
+/// have opened their logs without appending yet, or have closed them.
 pub(super) fn raise_generations(dirs: &DataDirs) -> Result<(), Error> {
     dirs.paths().for_each(super::sequence::advance);
     let primary = dirs.path(0);
@@ -258,7 +261,8 @@ fn is_written(directory: &Path, outcome: io::Result<()>) -> Result<bool, Error> 
     }
 }
 
-/// Keeps the directory at `position` offline from the next start on. Without the primary one the broker cannot start, so that is tried again.
+/// Marks the directory at `position` as failed, so that it stays offline from the next start on. The primary
+/// directory is never marked, because the broker cannot start without it.
 pub(super) fn note_failure(dirs: &DataDirs, position: usize, reason: &str) {
     let (primary, path) = (dirs.path(0), dirs.path(position));
     let note = || {

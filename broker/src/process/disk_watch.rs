@@ -1,6 +1,7 @@
 //! Detects data directories whose disk fails or hangs, by syncing a small file in each of them.
 //!
-//! The shards' own writes cannot tell: an idle directory has none, and a shard that moves a replica writes to two disks.
+//! The shards' own writes are not sufficient: an idle directory has none, and a shard that moves a replica
+//! writes to two disks.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,7 +20,7 @@ use storage::error::DiskError;
 const CHECK_FILE: &str = "disk-check";
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const CHECKS_PER_TIMEOUT: u32 = 3;
-/// Time is counted in ticks, because a process that was suspended has not seen its writes complete.
+/// Time is counted in ticks, so that a suspended process does not mistake the pause for a hung write.
 const TICKS_PER_TIMEOUT: u32 = 10;
 
 /// How long a check may take.
@@ -32,7 +33,8 @@ pub(super) fn hang_reason(path: &Path, timeout: Duration) -> String {
     format!("a write to {} has not completed within {} s", path.display(), timeout.as_secs())
 }
 
-/// Returns a function that writes and syncs the check file. It reports only errors that the disk is to blame for.
+/// Returns a function that writes and syncs the check file. It reports only errors that indicate a disk
+/// failure.
 pub(super) fn check_of(directory: &Path) -> impl FnMut() -> Result<(), String> + Send + use<> {
     let (path, mut file) = (directory.join(CHECK_FILE), None::<File>);
     move || {
@@ -54,7 +56,7 @@ pub(super) fn check_of(directory: &Path) -> impl FnMut() -> Result<(), String> +
     }
 }
 
-/// At startup: those of `paths` that hang. Writes nothing to an empty mount point.
+/// Returns the paths that hang at startup. Writes nothing to an empty mount point.
 pub(super) fn hanging(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<PathBuf>> {
     let (done, answers) = mpsc::channel();
     for path in paths.iter().cloned() {
@@ -75,7 +77,8 @@ pub(super) fn hanging(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Vec<
     Ok(pending)
 }
 
-/// Repeats the check of each directory until the process ends. Calls `failed` with the position of one that fails or hangs, and the reason.
+/// Checks each directory periodically until the process exits. Calls `on_failure` with the index of a
+/// directory that fails or hangs, and the reason.
 pub(super) fn start(
     checks: Vec<(PathBuf, impl FnMut() -> Result<(), String> + Send + 'static)>,
     timeout: Duration,
@@ -116,14 +119,15 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name("disk-watch".to_owned()).spawn(work).map(drop)
 }
 
-/// Closes all network connections and stops listening. The kernel does that only when the last thread has exited, and one that waits for a hanging
-/// disk cannot. Clients and other nodes would wait for it.
+/// Closes all network connections and stops listening. The kernel does that only when the last thread has
+/// exited, and one that waits for a hanging disk cannot. Clients and other nodes would wait for it.
 pub(super) fn disconnect() {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let descriptors = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     // Standard error can be a socket to the system's log.
     for descriptor in descriptors.filter(|descriptor| *descriptor > libc::STDERR_FILENO) {
-        // SAFETY: it takes no pointer, and fails without effect on a descriptor that is closed or not a socket.
+        // SAFETY: it takes no pointer, and fails without effect on a descriptor that is closed or not a
+        // socket.
         unsafe { libc::shutdown(descriptor, libc::SHUT_RDWR) };
     }
 }

@@ -14,12 +14,12 @@ const LOGGER: &str = "broker::process::io_backend";
 pub(crate) struct IoPlan {
     pub event_loop: EventLoop,
     pub files: FileAccess,
-    /// Why the fast path is not used although it was allowed, and how to get it.
+    /// Why a fallback was selected automatically, and how to avoid it.
     pub obstacles: Vec<String>,
 }
 
 impl IoPlan {
-    /// Tests the kernel. Writes nothing.
+    /// Probes the kernel. Writes nothing.
     pub fn new(config: &Config) -> Result<IoPlan, Error> {
         let (event_loop, obstacles) = match config.io_backend {
             IoBackend::Epoll => (EventLoop::Epoll, Vec::new()),
@@ -34,7 +34,8 @@ impl IoPlan {
         Ok(IoPlan { event_loop, files, obstacles })
     }
 
-    /// Tests the locked data directories. A shard also writes to the others' directories, so one without direct I/O decides for all.
+    /// Probes the locked data directories. Shards write to each other's directories, so one without direct
+    /// I/O disables it for all.
     pub fn probe<'d>(
         &mut self,
         config: &Config,

@@ -1,13 +1,14 @@
-//! From a configuration to a running process, and back to a clean shutdown.
+//! Startup, supervision and shutdown of the broker process.
 //!
-//! - `server`: the order of startup and shutdown; `preflight`: the checks before it; `summary`: what it prints;
+//! - `server`: the order of startup and shutdown; `preflight`: the checks before it; `summary`: what it
+//!   prints;
 //! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
 //! - `pending_users`: creates the users that the image's tools have recorded;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`, `volume`: what the kernel and the file system allow;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
 //! - `disk_watch`: detects a disk that fails or hangs; `sequence`: detects a restore of `shards/` alone;
-//! - `neighbours`: brokers on one machine that form a cluster automatically;
+//! - `local_cluster`: brokers on one machine that form a cluster automatically;
 //! - `ports`: the table of open ports and their security;
 //! - `signals`, `systemd`, `ready_file`: communication with the service manager.
 

@@ -1,20 +1,25 @@
-//! Brokers of one machine that are one cluster because their files say so: `zookeeper.connect=localhost:2181` in each of them, as tutorials of Kafka have it.
+//! Forms a cluster from brokers on one machine that share `zookeeper.connect=localhost:2181`, as in Kafka
+//! tutorials.
 //!
-//! There is no ZooKeeper in which they could meet. They meet in a folder that only their user may read, one for each port:
+//! There is no ZooKeeper for discovery, so they use a shared directory per port that only their OS user can
+//! read:
 //!
 //! ```text
-//! TMP/broker-neighbours-USER/PORT/secret     what the nodes know each other by
-//! TMP/broker-neighbours-USER/PORT/members    a line for each, in the order in which they came: ID@HOST:PORT [voter]
+//! TMP/broker-neighbours-USER/PORT/secret     the cluster secret
+//! TMP/broker-neighbours-USER/PORT/members    one line per member, in join order: ID@HOST:PORT [voter]
 //! TMP/broker-neighbours-USER/PORT/node-ID    the member's data directory; locked while it runs
 //! TMP/broker-neighbours-USER/PORT/chroot/PATH.d/…   the same files for a cluster with a chroot
 //! ```
 //!
-//! The files are stale once no member runs or has its data any more. Release 0.2.0 ignored the chroot, so a cluster that it formed stays at the root.
+//! The files are stale once no member is running or still has its data. Release 0.2.0 ignored the chroot, so
+//! a cluster that it formed stays at the root.
 //!
-//! Each keeps a copy in its data directory, for the day when somebody has cleaned up. The first one begins the quorum, the others follow; of three or more an odd number
-//! votes, so that any one of three may stop.
+//! Each member keeps a copy in its data directory, in case the temporary directory is cleaned. The first
+//! member bootstraps the quorum, and the others join as observers. Once there are three members, the first
+//! three are voters, so that any one may stop.
 //!
-//! A data directory that was a cluster by itself before stays that: its metadata would be lost in another one.
+//! A data directory that has run standalone stays standalone, because joining a cluster would lose its
+//! metadata.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -39,21 +44,21 @@ const LOGGER: &str = "broker::process::neighbours";
 
 const SECRET: &str = "secret";
 const MEMBERS: &str = "members";
-/// The copy in the data directory.
+/// The subdirectory of the data directory that holds the copy.
 const COPY: &str = "neighbours";
-/// In the copy: the chroot that the cluster was formed with.
+/// A file in the copy with the chroot that the cluster was formed with.
 const CHROOT: &str = "chroot";
-/// In the folder of a chroot: release 0.2.0 has formed its cluster.
+/// A marker in a chroot's directory: its cluster was formed by release 0.2.0, at the root.
 const AT_ROOT: &str = "at-root";
-/// For the internal listeners of new members.
+/// The port range for the internal listeners of new members.
 const PORTS: std::ops::Range<u16> = 20_000..29_000;
-/// More voters than this make nothing safer on one machine.
+/// More voters add no fault tolerance on one machine.
 const VOTERS_MAX: usize = 3;
 const ADD_VOTER_VERSION: i16 = 0;
-/// Between two looks whether this node is to vote.
+/// How often an observer checks whether it should become a voter.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Where the brokers of one cluster on this machine meet.
+/// This broker's membership in a local cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Neighbours {
     folder: PathBuf,
@@ -66,7 +71,7 @@ pub struct Neighbours {
     _running: Option<Arc<File>>,
 }
 
-/// One of them.
+/// A line of the members file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Member {
     id: i32,
@@ -74,10 +79,11 @@ struct Member {
     votes: bool,
 }
 
-/// Makes the broker one of its neighbours: `config` then says who they are. None: it is a cluster by itself.
+/// Joins the local cluster, and sets its voters, internal listener and secret in `config`. Returns `None` if
+/// the broker is standalone or has an explicit cluster configuration.
 ///
 /// # Errors
-/// The folder cannot be used: in words.
+/// A message that explains why the shared directory cannot be used.
 pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neighbours>, String> {
     if !can_join(config) {
         return Ok(None);
@@ -87,7 +93,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neigh
     let user = unsafe { libc::getuid() };
     let folder = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
     let failed = |what: &Path, error: io::Error| format!("cannot use {}: {error}", what.display());
-    open_folder(folder.parent().expect("it has one"), user).map_err(|error| failed(&folder, error))?;
+    open_folder(folder.parent().expect("the path has a parent"), user).map_err(|error| failed(&folder, error))?;
     open_folder(&folder, user).map_err(|error| failed(&folder, error))?;
     let registry = folder.join("endpoints");
     let (folder, chroot) = locate(&folder, &copy, chroot).map_err(|error| failed(&folder, error))?;
@@ -102,7 +108,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neigh
         Ok((members.clone(), running))
     });
     let (members, running) = own.map_err(|error| failed(&neighbours.folder, error))?;
-    let own = members.iter().find(|member| member.id == config.node_id).expect("it was added");
+    let own = members.iter().find(|member| member.id == config.node_id).expect("added above");
     let voters = members.iter().filter(|member| member.votes);
     config.controller_quorum_voters = QuorumVoters(
         voters.map(|member| QuorumVoter { id: member.id, address: member.address.clone() }).collect(),
@@ -122,7 +128,8 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Neigh
     Ok(Some(neighbours))
 }
 
-/// The cluster's folder and chroot. A data directory stays with the cluster that it has joined.
+/// Returns the cluster's shared directory and chroot. A data directory stays with the cluster that it has
+/// joined.
 fn locate(root: &Path, copy: &Path, configured: &str) -> io::Result<(PathBuf, Option<String>)> {
     let stored = fs::read_to_string(copy.join(CHROOT)).ok();
     let chroot = stored.as_deref().unwrap_or(configured);
@@ -147,7 +154,7 @@ fn locate(root: &Path, copy: &Path, configured: &str) -> io::Result<(PathBuf, Op
     Ok(if is_former || joins_former { (root.to_owned(), None) } else { (folder, Some(chroot.to_owned())) })
 }
 
-/// Whether `file` holds the secret of the cluster in `folder`.
+/// Whether `file` holds the secret of the cluster in `shared_dir`.
 fn has_secret(folder: &Path, file: &Path) -> bool {
     fs::read(file).is_ok_and(|secret| fs::read(folder.join(SECRET)).is_ok_and(|shared| shared == secret))
 }
@@ -165,7 +172,8 @@ fn is_in_use(folder: &Path, members: &[Member]) -> bool {
     })
 }
 
-/// Gives `config` the ports that [`join`] would, without touching anything. That of the internal listener is chosen at startup.
+/// Sets the ports in `config` that [`join`] would, without side effects. The internal listener's port is
+/// chosen only at startup.
 pub fn preview(config: &mut Config, port: u16, chroot: &str) -> Result<(), String> {
     if can_join(config) {
         if !chroot.is_empty() && !coord::znode::path::is_valid(chroot) {
@@ -187,7 +195,7 @@ fn can_join(config: &Config) -> bool {
         && config.process_roles == ProcessRoles::default()
 }
 
-/// `zookeeper.connect` does not ask for an unauthenticated port, so a secured broker keeps it closed.
+/// `zookeeper.connect` is no opt-in to an unauthenticated port, so a secured broker keeps it closed.
 fn serve_zookeeper_at(config: &mut Config, port: u16) {
     if config.zookeeper_listen == ZookeeperListen::Auto {
         config.zookeeper_listen = match config.allows_anonymous_access()
@@ -199,7 +207,7 @@ fn serve_zookeeper_at(config: &mut Config, port: u16) {
     }
 }
 
-/// A folder that nobody else can have prepared.
+/// Creates a private directory, or verifies that no other user can have prepared the existing one.
 fn open_folder(folder: &Path, user: u32) -> io::Result<()> {
     match fs::DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -215,7 +223,8 @@ fn open_folder(folder: &Path, user: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The port is stored, so it lies below the ephemeral range, in which any connection could take it before a start.
+/// The port is stored, so it lies below the ephemeral range, in which any connection could take it before a
+/// start.
 fn free_port(members: &[Member]) -> io::Result<u16> {
     let is_free = |port: &u16| {
         members.iter().all(|member| member.address.port != *port)
@@ -253,7 +262,7 @@ fn write_members(folder: &Path, members: &[Member]) -> io::Result<()> {
     replace(&folder.join(MEMBERS), members.iter().map(line).collect::<String>().as_bytes())
 }
 
-/// Writes a file that only its user may read, all at once.
+/// Atomically writes a file that only its owner can read.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("tmp");
     let mut file =
@@ -264,12 +273,13 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 impl Neighbours {
-    /// Where the clusters of this ZooKeeper port find each other; none if this broker does not share it.
+    /// The directory in which the clusters of this ZooKeeper port register. `None` if this broker does not
+    /// share the port.
     pub(super) fn chroot_registry(&self) -> Option<PathBuf> {
         self.chroot_registry.clone()
     }
 
-    /// Records this member's data directory, and that it runs while the file is open.
+    /// Records this member's data directory. The lock on the returned file marks the member as running.
     fn announce(&self, data_dir: &Path) -> io::Result<File> {
         let mut file = OpenOptions::new()
             .append(true)
@@ -286,7 +296,8 @@ impl Neighbours {
         Ok(file)
     }
 
-    /// Changes who belongs to them, while nobody else does; both copies are up to date then. A data directory that is not set up yet stays empty.
+    /// Updates the member list under a file lock, and writes both copies. A data directory that is not
+    /// initialized yet stays empty.
     fn change<R>(&self, change: impl FnOnce(&mut Vec<Member>) -> io::Result<R>) -> io::Result<R> {
         let lock = File::create(self.folder.join("lock"))?;
         lock.lock()?;
@@ -298,7 +309,7 @@ impl Neighbours {
         let mut members = read_members(&self.folder)?;
         let is_member = has_secret(&self.folder, &kept);
         if members.is_empty() || !shared.exists() || !is_member && !is_in_use(&self.folder, &members) {
-            // Somebody has cleaned up, or this is the first.
+            // This is the first member, or the shared files are missing or stale.
             members = read_members(&self.copy)?;
             let secret = match fs::read(&kept) {
                 Ok(secret) => secret,
@@ -322,7 +333,7 @@ impl Neighbours {
         Ok(outcome)
     }
 
-    /// Whether this node is to vote and does not yet.
+    /// Whether this node should be a voter but is not one yet.
     fn is_to_vote(&self) -> io::Result<bool> {
         let members = read_members(&self.folder)?;
         let voters = members.len().min(VOTERS_MAX);
@@ -335,7 +346,7 @@ impl Neighbours {
     }
 }
 
-/// Has the node vote as soon as there are enough of them. Runs on the controller's shard.
+/// Adds this node to the voters once the cluster has enough members. Runs on the controller shard.
 pub async fn vote(shard: Rc<Shard>, neighbours: Neighbours) {
     if let Err(error) = neighbours.change(|_| Ok(())) {
         broker_log::warn!(%error, "cannot save the local cluster's membership in the data directory");

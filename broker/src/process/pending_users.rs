@@ -1,7 +1,9 @@
-//! The SCRAM users of `pending_users_file`, which the image's `kafka-configs` and `kafka-storage` write before the start.
+//! The SCRAM users of `pending_users_file`, which the container image's `kafka-configs` and `kafka-storage`
+//! write before startup.
 //!
-//! Each line has five fields, separated by tabs: `initial` or `set`, the mechanism, the iterations, the user and the password. All users belong to the first
-//! users of a new cluster. Those with `set` also replace the credentials of an existing cluster, as `kafka-configs --zookeeper` does.
+//! Each line has five tab-separated fields: `initial` or `set`, the mechanism, the iterations, the user and
+//! the password. All users become bootstrap users of a new cluster. Those with `set` also replace the
+//! credentials of an existing cluster, as `kafka-configs --zookeeper` does.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -43,7 +45,7 @@ pub(super) fn read(file: &Path) -> Result<Vec<PendingUser>, String> {
     users.map_err(|error| format!("pending_users_file {}: {error}", file.display()))
 }
 
-/// The last line for a user and a mechanism counts.
+/// The last line for a user and mechanism wins.
 fn parse(text: &str) -> Result<Vec<PendingUser>, String> {
     let mut users: Vec<PendingUser> = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -85,7 +87,8 @@ pub(super) fn add_to(first_users: &mut Vec<UserLine>, pending: Vec<PendingUser>)
     ));
 }
 
-/// Replaces credentials and deletes the file, so that a later start does not undo newer changes. Returns after one attempt, and retries in the background.
+/// Replaces credentials and deletes the file, so that a later start does not undo newer changes. Returns
+/// after one attempt, and retries in the background.
 pub(super) async fn apply(shard: &Rc<Shard>) {
     let Some(file) = shard.config().pending_users_file.clone() else { return };
     let Err(reason) = attempt(shard, &file).await else { return };

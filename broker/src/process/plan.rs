@@ -1,4 +1,5 @@
-//! What a configuration comes to on this machine: shards, memory, open files. What cannot work is told here, before anything is touched.
+//! Maps the configuration to this machine's resources: shards, memory and file descriptors. Reports an
+//! unworkable configuration before anything is written.
 
 use broker_config::{CORES_MAX, Config, Cores};
 use broker_engine::node::{Error, SHARD_CACHE_BYTES_MIN};
@@ -11,13 +12,13 @@ use crate::process::volume;
 
 const LOGGER: &str = "broker::process::plan";
 
-/// With fewer open files a busy broker may have to refuse clients.
+/// With a lower open file limit, a busy broker may have to reject connections.
 const OPEN_FILES_MIN: u64 = 16_384;
 
-/// Share of the machine's memory that is used if the configuration does not say.
+/// By default, the broker uses the available memory divided by this.
 const MEMORY_SHARE: u64 = 2;
 
-/// What the broker is going to have.
+/// The resources that the broker will use.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub shards: Shards,
@@ -25,17 +26,17 @@ pub(crate) struct Plan {
     pub descriptors: Descriptors,
 }
 
-/// The executors, one for each of these cores.
+/// The placement of shards: one shard per entry of `cores`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shards {
     pub cores: Vec<usize>,
-    /// Whether each runs on its core only. With fewer shards than cores it is up to the scheduler: other processes have made the same choice, and would be
-    /// on the same cores.
+    /// Whether each shard is pinned to its core. With fewer shards than cores, placement is left to the
+    /// scheduler, because other processes would choose the same cores.
     pub are_pinned: bool,
 }
 
 impl Plan {
-    /// Works it out, or says what does not do. Raises the soft limits of the process.
+    /// Computes and validates the plan. Raises the soft resource limits of the process.
     pub fn new(config: &Config) -> Result<Plan, Error> {
         let groups = GroupLimits::of_this_process();
         let needed = u64::from(config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
@@ -101,7 +102,7 @@ fn descriptors(config: &Config, shards: u64) -> Result<Descriptors, Error> {
 }
 
 impl Shards {
-    /// Assigns `count` shards to `cores` in turn.
+    /// Assigns `count` shards to `cores` round-robin.
     fn on(cores: &[usize], count: usize, are_pinned: bool) -> Result<Shards, Error> {
         if !(1..=CORES_MAX).contains(&count) {
             return Err(Error::Unsuitable(format!("shards must be from 1 to {CORES_MAX}, got {count}")));
@@ -121,8 +122,8 @@ impl Shards {
         }
     }
 
-    /// One shard for each core that the process may use, unless the quota of processor time or the memory is for fewer. A shard that is held up because the
-    /// quota is used up holds up all of its partitions, so a part of a core is no shard.
+    /// One shard per allowed core, unless the CPU quota or `shards_max` permits fewer. The quota is rounded
+    /// down, because a throttled shard stalls all its partitions.
     fn by_default(allowed: Vec<usize>, cpus: Option<f64>, enough_memory_for: u64) -> Shards {
         let by_quota = cpus.map_or(usize::MAX, |cpus| cpus as usize);
         let by_memory = usize::try_from(enough_memory_for).unwrap_or(usize::MAX);

@@ -1,4 +1,5 @@
-//! The table that startup and `--check` print: each open port, its encryption, its authentication, and whether ACLs apply.
+//! The table that startup and `--check` print: each open port, its encryption, its authentication, and
+//! whether ACLs apply.
 
 use std::fmt;
 
@@ -17,12 +18,12 @@ type Row = [String; HEADER.len()];
 pub struct PortTable(Vec<Row>);
 
 impl PortTable {
-    /// With the configured addresses.
+    /// Builds the table from the configured addresses.
     pub fn planned(config: &Config) -> PortTable {
         Self::new(config, None)
     }
 
-    /// With the addresses that are bound.
+    /// Builds the table from the bound addresses.
     pub fn bound(info: &BrokerInfo) -> PortTable {
         Self::new(&info.config, Some(info))
     }

@@ -1,4 +1,5 @@
-//! Everything that a start reads and checks before it binds a port or writes a file. `--check` runs the same, and both report all problems at once.
+//! Everything that startup loads and validates before it binds a port or writes a file. `--check` runs the
+//! same checks, and both report all problems together.
 
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -21,7 +22,7 @@ use super::io_backend::IoPlan;
 use super::pending_users;
 use super::plan::Plan;
 
-/// What the configuration refers to, loaded.
+/// The result of the preflight checks: the plans, and the loaded files that the configuration refers to.
 pub struct Prepared {
     pub(super) io: IoPlan,
     pub(super) plan: Plan,
@@ -31,18 +32,18 @@ pub struct Prepared {
     pub(super) admin_token: Option<Secret>,
     pub(super) token_key: Option<Secret>,
     pub(super) per_ip: Option<Arc<PerIpLimits>>,
-    /// For each of [`tls::all_listeners`].
+    /// One entry for each of [`tls::all_listeners`].
     pub(super) secured: Vec<Option<ListenerTls>>,
-    /// What works, but should be changed.
+    /// Non-fatal problems of the configuration.
     pub warnings: Vec<String>,
 }
 
-/// Collects problems, each once.
+/// Collects error messages, without duplicates.
 #[derive(Default)]
 pub struct Problems(Vec<String>);
 
 impl Problems {
-    /// The value, or none after noting the error.
+    /// Returns the value, or records the error and returns `None`.
     pub fn note<T>(&mut self, outcome: Result<T, impl Display>) -> Option<T> {
         let problem = outcome.as_ref().err().map(ToString::to_string);
         self.0.extend(problem.filter(|problem| !self.0.contains(problem)));
@@ -64,7 +65,7 @@ impl Prepared {
         let (io, plan) = (problems.note(IoPlan::new(config)), problems.note(Plan::new(config)));
         problems.note(TopicDefaults::from_properties(&config.topic_defaults));
         problems.note(super::data_dirs::check(config));
-        // An outdated layout has a remedy that loses less.
+        // An outdated layout is reported first, because its remedy loses less data.
         if problems.note(storage::data_dir::check(&config.data_dir)).is_some() {
             problems.note(super::sequence::check(&config.data_dir));
         }
@@ -130,7 +131,8 @@ impl Prepared {
         }
     }
 
-    /// For `--check`: also what a start finds out when it binds its ports and opens its directories.
+    /// For `--check`: also detects the problems that startup would find when it binds its ports and opens its
+    /// directories. Returns the warnings.
     pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
         for (_, address) in required_ports(config) {
             problems.note(check_address(&address));
@@ -171,7 +173,7 @@ fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
         ),
         ("schema_registry_listen", config.schema_registry_listen.clone()),
         ("http_proxy_listen", config.http_proxy_listen.clone()),
-        // The default port gives way to the next free one.
+        // If the default port is in use, the next free one is chosen.
         ("admin", Some(config.admin.clone()).filter(|admin| admin.port != Config::default().admin.port)),
     ];
     let others = others.into_iter().filter_map(|(name, address)| Some((name.to_owned(), address?)));
@@ -214,7 +216,7 @@ fn port_conflicts(config: &Config) -> Vec<String> {
     conflicts
 }
 
-/// Returns a warning, if there is one.
+/// Validates a listener's SASL settings, and may return a warning.
 fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, String> {
     let is_zookeeper = listener.name == ZOOKEEPER_LISTENER;
     let mechanisms = match (is_zookeeper, listener.protocol.has_sasl()) {
@@ -245,7 +247,8 @@ fn check_sasl(own: &Config, listener: &Listener) -> Result<Option<String>, Strin
     }))
 }
 
-/// Kafka refuses to start in this case. Earlier releases ignored the setting, so their directories have other ids.
+/// Kafka refuses to start in this case. Earlier releases ignored the setting, so their directories have other
+/// ids.
 fn cluster_id_warning(config: &Config) -> Option<String> {
     let (configured, stored) =
         (config.cluster_id.as_ref()?.uuid, identity::read(&config.data_dir).ok()??.cluster_uuid()?);

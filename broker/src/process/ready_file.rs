@@ -1,4 +1,4 @@
-//! The file by which others learn that the broker serves, and where.
+//! The ready file, which signals that the broker is serving and lists its addresses.
 
 use std::fs::Permissions;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use broker_engine::node::BrokerInfo;
 
-/// Appears whole or not at all, so that a reader never sees half of it.
+/// Writes the file atomically.
 pub fn write(path: &Path, info: &BrokerInfo) -> io::Result<()> {
     let content = serde_json::json!({
         "pid": std::process::id(),

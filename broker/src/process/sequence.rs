@@ -1,5 +1,6 @@
-//! Detects a `shards/` directory that was restored without the rest of its data directory. Recovery would take
-//! newer records for the remains of a crash, and copy retained batches over segments that have been compacted.
+//! Detects a `shards/` directory that was restored without the rest of its data directory. Recovery would
+//! mistake newer records for the remains of a crash, and copy retained batches over segments that have been
+//! compacted.
 //!
 //! A counter is stored in both, and advanced in `shards/` first. Neither a crash nor an atomic snapshot can
 //! therefore leave a lower one there. A missing or corrupt file proves nothing, and is written again.
@@ -30,7 +31,7 @@ pub(super) fn check(directory: &Path) -> Result<(), Error> {
     })
 }
 
-/// Makes all earlier copies of `shards/` recognizable.
+/// Advances the counter, so that all earlier copies of `shards/` can be detected.
 pub(super) fn advance(directory: &Path) {
     static WRITING: Mutex<()> = Mutex::new(());
     let _writing = WRITING.lock();
@@ -55,7 +56,7 @@ pub(super) fn keep_advancing(directories: Vec<PathBuf>) -> io::Result<()> {
 
 /// `None` if `shards/` is behind.
 fn current(directory: &Path) -> Option<u64> {
-    // In the reverse order of the writes, because `--check` may run beside a broker.
+    // Read in the reverse order of the writes, because `--check` may run concurrently with a broker.
     let outer = read(directory).unwrap_or(0);
     let inner = read(&directory.join("shards")).unwrap_or(outer);
     (inner >= outer).then_some(inner)

@@ -1,7 +1,8 @@
-//! From a configuration to a running broker and back: checks, sockets, executors, the order of starting and of stopping.
+//! Startup and shutdown of the broker: opens the data directories, binds the sockets, and starts and stops
+//! the shards.
 //!
-//! The main thread runs no requests. It starts one executor per core, waits for signals and for shards that end, feeds systemd's watchdog,
-//! and leads all shards through the [`Phase`]s together.
+//! The main thread handles no requests. It starts one executor per shard, waits for signals and shard
+//! failures, pings systemd's watchdog, and moves all shards through the [`Phase`]s in lockstep.
 
 use std::io::{self, Write};
 use std::net::TcpListener;
@@ -47,7 +48,8 @@ use crate::process::{
 
 const LOGGER: &str = "broker::process::server";
 
-/// Runs the broker until it is told to stop, alone or beside its neighbours. Signals are blocked already; logging is set up.
+/// Runs the broker until a stop signal or a failure. The caller must have blocked the signals and set up
+/// logging.
 pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbours>) -> Result<(), Error> {
     let started = Instant::now();
     let Prepared {
@@ -139,7 +141,7 @@ pub fn run(mut settings: Merged, prepared: Prepared, neighbours: Option<Neighbou
     let (proxy, _proxy_port) = proxy.map(Listeners::into_parts).unzip();
     let [registry, proxy] = [registry, proxy].map(|sockets| sockets?.pop());
     let http =
-        broker_http::server::Sockets { admin: admin.pop().expect("one was asked for"), registry, proxy };
+        broker_http::server::Sockets { admin: admin.pop().expect("one socket was bound"), registry, proxy };
     let (zookeeper, _zookeeper_port) = zookeeper.map(Listeners::into_parts).unzip();
     let (internal, _internal_port) = internal.map(Listeners::into_parts).unzip();
     let sockets = Sockets {
@@ -177,7 +179,8 @@ fn bind_optional(setting: &'static str, address: &Option<HostPort>) -> Result<Op
         .transpose()
 }
 
-/// Several brokers on one machine have the same default admin port.
+/// Binds the first free port from the default on, because brokers on one machine have the same default admin
+/// port.
 fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
     const ATTEMPTS: usize = 100;
     for port in (default.port..=u16::MAX).take(ATTEMPTS).chain([0]) {
@@ -193,7 +196,7 @@ fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
     Err(io::ErrorKind::AddrInUse.into())
 }
 
-/// The listeners that clients use, each with its sockets.
+/// Binds the client listeners, with one socket per shard for each.
 fn bind_listeners(config: &Config, shards: usize) -> Result<(Vec<ClientListener>, Vec<Listeners>), Error> {
     let listeners = config.client_listeners().map_err(Error::Unsuitable)?;
     let bound = listeners.iter().map(|listener| {
@@ -211,7 +214,8 @@ fn bind_listeners(config: &Config, shards: usize) -> Result<(Vec<ClientListener>
     Ok(bound.collect::<Result<Vec<_>, Error>>()?.into_iter().unzip())
 }
 
-/// What clients are told: as configured, else the host that is listened on, else this machine's name.
+/// The advertised address: as configured, else the listening host, or this machine's name for a wildcard
+/// address.
 fn advertised(listener: &Listener, actual_port: u16) -> HostPort {
     if let Some(address) = &listener.advertise {
         return address.clone();
@@ -221,16 +225,16 @@ fn advertised(listener: &Listener, actual_port: u16) -> HostPort {
     HostPort { host, port: actual_port }
 }
 
-/// Everything that is listened on.
+/// The bound sockets and their settings.
 struct Sockets {
-    /// For each listener one for each shard.
+    /// Indexed by listener, then by shard.
     kafka: Vec<Vec<TcpListener>>,
     http: broker_http::server::Sockets,
-    /// One for each shard, or none at all.
+    /// One per shard; empty on a standalone node.
     internal: Vec<TcpListener>,
-    /// For ZooKeeper's clients: one for each shard, or none at all.
+    /// One per shard; empty if the ZooKeeper port is not bound.
     zookeeper: Vec<TcpListener>,
-    /// For each listener what its clients agree on with this broker, if it has TLS.
+    /// The TLS configuration of each listener that has one.
     secured: Vec<Option<ListenerTls>>,
     per_ip: Option<Arc<PerIpLimits>>,
 }
@@ -275,7 +279,7 @@ impl Broker {
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         let (http, registry_jobs) =
             HttpLink::new(info.config.http_listener().map_err(Error::Unsuitable)?, &sockets.secured);
-        // From the beginning: an operator can watch a long recovery.
+        // HTTP starts before the shards, so that an operator can monitor a long recovery.
         let admin = Arc::new(Admin::new(
             Arc::clone(&info),
             seeds[0].outside(),
@@ -337,7 +341,7 @@ impl Broker {
         })
     }
 
-    /// Leads all shards into the phase, and waits until they have done what it asks for.
+    /// Moves all shards to `phase`, and waits until they have completed it.
     fn enter(&mut self, phase: Phase) -> Result<(), Error> {
         self.tell(phase);
         self.wait_for(phase)
@@ -345,11 +349,12 @@ impl Broker {
 
     fn tell(&self, phase: Phase) {
         self.phase.send_replace(phase);
-        // A shard that sleeps may miss the wake that comes with it.
+        // A sleeping shard may miss the channel's wakeup.
         self.info.pulses.iter().for_each(|pulse| pulse.wake());
     }
 
-    /// Waits until every shard has reported the phase. A signal that comes meanwhile is remembered.
+    /// Waits until every shard has reported `phase`. A stop signal exits immediately during recovery, and is
+    /// deferred in later phases.
     fn wait_for(&mut self, phase: Phase) -> Result<(), Error> {
         let mut waiting_for = self.info.shards();
         while waiting_for > 0 {
@@ -358,7 +363,8 @@ impl Broker {
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
                 Event::DiskFailed(position, reason) => return Err(self.disk_failed(position, reason)),
                 Event::Signal(signal) if phase <= Phase::Settling => {
-                    // No client was let in: there is nothing to finish, and recovery can be repeated.
+                    // No client has been accepted yet, so there is nothing to drain, and recovery can be
+                    // repeated.
                     broker_log::info!(signal, "shutdown requested during startup");
                     std::process::exit(0);
                 }
@@ -374,9 +380,9 @@ impl Broker {
         Error::DiskFailed { position, reason }
     }
 
-    /// Tells people, the ready file and systemd that clients are let in.
+    /// Reports readiness on stdout, in the ready file, to systemd and in the log.
     fn announce(&self) -> Result<(), Error> {
-        // Nobody may be reading; that is no reason to stop.
+        // A closed stdout is not fatal.
         let _ = io::stdout().write_all(summary(&self.info).as_bytes());
         if let Some(path) = &self.info.config.ready_file {
             ready_file::write(path, &self.info).map_err(|error| {
@@ -401,7 +407,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Until a signal comes or a shard ends; meanwhile tells systemd that all shards are alive, as long as they are.
+    /// Blocks until a stop signal or a failure. Pings systemd's watchdog as long as all shards respond.
     fn serve(&mut self) -> Result<(), Error> {
         let mut asked: Vec<Option<u64>> = vec![None; self.info.shards()];
         while self.stop_requested.is_none() {

@@ -1,21 +1,22 @@
-//! SIGTERM and SIGINT as events: the first asks for an orderly stop, the second ends the process at once.
+//! Handles SIGTERM and SIGINT: the first requests a graceful shutdown, and the second exits immediately.
 
 use std::io;
 use std::sync::mpsc;
 
 use broker_server::shard::event::Event;
 
-/// Blocks the signals in this thread and all that it will start; call it in `main` before any other thread exists.
+/// Blocks the signals in this thread and in the threads that it spawns. Must be called before any other
+/// thread exists.
 pub fn block() -> io::Result<()> {
     let set = stop_signals();
-    // SAFETY: the pointer is to a valid signal set; the old mask is not asked for.
+    // SAFETY: the pointer is to a valid signal set, and the pointer for the old mask may be null.
     match unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut()) } {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),
     }
 }
 
-/// Starts the thread that waits for the signals; [`block`] was called before.
+/// Starts the thread that turns the signals into events. [`block`] must have been called.
 pub fn forward(events: mpsc::Sender<Event>) -> io::Result<()> {
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         let first = wait();
@@ -27,10 +28,10 @@ pub fn forward(events: mpsc::Sender<Event>) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether one of the blocked signals has arrived, before [`forward`] takes them.
+/// Consumes a pending stop signal, and returns whether there was one. For use before [`forward`].
 pub(super) fn is_stop_pending() -> bool {
     let immediately = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the set and the timeout live through the call, and no details are asked for.
+    // SAFETY: the set and the timeout outlive the call, and the `siginfo` pointer may be null.
     unsafe { libc::sigtimedwait(&stop_signals(), std::ptr::null_mut(), &immediately) > 0 }
 }
 

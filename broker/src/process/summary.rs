@@ -1,4 +1,4 @@
-//! What the broker prints when it is ready.
+//! The summary that the broker prints when it is ready.
 
 use broker_config::{ClientListener, Cores, Durability, SecurityProtocol};
 use broker_engine::node::BrokerInfo;

@@ -1,4 +1,4 @@
-//! Telling systemd how the broker is: READY, STOPPING, WATCHDOG (sd_notify(3)). Without systemd nothing happens.
+//! systemd notifications: READY, STOPPING and WATCHDOG (sd_notify(3)). Without systemd they are no-ops.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -10,7 +10,7 @@ const LOGGER: &str = "broker::process::systemd";
 #[derive(Debug)]
 pub struct Notifier {
     target: Option<(UnixDatagram, SocketAddr)>,
-    /// How often systemd wants a sign of life.
+    /// How often to ping the watchdog, if it is enabled.
     pub watchdog_interval: Option<Duration>,
 }
 
@@ -31,7 +31,7 @@ impl Notifier {
             };
             Some((UnixDatagram::unbound().ok()?, address.ok()?))
         });
-        // systemd restarts the service after the full time; a third leaves room for two lost signs.
+        // systemd restarts the service after the full timeout. A third of it tolerates two missed pings.
         let watchdog_interval = watchdog_us
             .filter(|_| target.is_some())
             .and_then(|text| text.parse().ok())
@@ -39,17 +39,17 @@ impl Notifier {
         Notifier { target, watchdog_interval }
     }
 
-    /// Logs are recovered and listeners accept.
+    /// Reports that the logs are recovered and the listeners accept connections.
     pub fn ready(&self, status: &str) {
         self.send(&format!("READY=1\nSTATUS={status}"));
     }
 
-    /// The orderly stop has begun.
+    /// Reports that a graceful shutdown has started.
     pub fn stopping(&self) {
         self.send("STOPPING=1\nSTATUS=completing requests and flushing logs");
     }
 
-    /// All shards are alive.
+    /// Reports that all shards are alive.
     pub fn watchdog(&self) {
         self.send("WATCHDOG=1");
     }
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn readiness_reaches_the_socket_that_the_environment_names() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("notify");
         let systemd = UnixDatagram::bind(&path).expect("bound");
         let notifier = Notifier::new(path.to_str(), Some("30000000"));

@@ -9,7 +9,7 @@ use storage::store::reusable_journal_file_bytes;
 
 const LOGGER: &str = "broker::process::volume";
 
-/// The journals of a volume take at most this fraction of it, and so does the reserve.
+/// The journals use at most the volume size divided by this, and so does the reserve.
 const VOLUME_SHARE: u64 = 8;
 /// Holds a batch of the default `message.max.bytes`.
 const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
@@ -22,7 +22,8 @@ pub(super) fn shards_max(data_dir: &Path) -> u64 {
     total_bytes.map_or(u64::MAX, |bytes| bytes / (2 * JOURNAL_FILES_MIN * JOURNAL_FILE_BYTES_MIN))
 }
 
-/// Lowers the settings that were not given, for a volume of `total_bytes` with the journals of `shards` shards.
+/// Lowers the settings that are at their defaults, for a volume of `total_bytes` with the journals of
+/// `shards` shards.
 fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize) {
     let before = (config.low_space_bytes, config.journal_file_bytes, config.journal_files_max);
     let share = total_bytes / VOLUME_SHARE;
@@ -51,14 +52,15 @@ fn fit(Merged { config, origins }: &mut Merged, total_bytes: u64, shards: usize)
     }
 }
 
-/// The largest journal file size that spares the reserve. A new number of shards needs new journals beside the old ones.
+/// The largest journal file size that leaves the reserve free. A changed shard count needs new journals in
+/// addition to the old ones.
 fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Option<u64>) -> u64 {
     let bytes = (headroom_bytes / shards as u64 / JOURNAL_FILES_MIN).max(JOURNAL_FILE_BYTES_MIN);
     // Changing the size of existing files needs space too.
     (1 << bytes.ilog2()).max(reusable_bytes.unwrap_or(0) / JOURNAL_FILE_BYTES_MIN * JOURNAL_FILE_BYTES_MIN)
 }
 
-/// Fits the settings that were not given to the size and the free space of a directory's volume.
+/// Fits the default settings to the size and the free space of a directory's volume.
 pub(super) fn fit_directory(settings: &mut Merged, path: &Path, shards: usize) {
     // ramfs and some FUSE file systems report no size.
     let Some(space) = file_system_space(path).ok().filter(|space| space.total_bytes > 0) else { return };

@@ -1,24 +1,26 @@
-//! What stands between the wall clock and deletion. Pure.
+//! Protects time-based deletion from wall clock jumps. Performs no I/O.
 
 use super::{ProvenWallClockMs, WallClockMs};
 
-/// A wall clock that goes on after a jump counts again after so long, at the earliest and at the latest. Milliseconds.
+/// The bounds of the probation period, for which the wall clock must run steadily after a jump before it is
+/// trusted again.
 const PROVING_MS_MIN: i64 = 30_000;
 const PROVING_MS_MAX: i64 = 600_000;
 
-/// A clock that is slewed, and two clocks that are not read at the same instant, part by less than this between two looks. Milliseconds.
+/// Drift up to this much between two readings is not a jump. It covers slewing, and that the two clocks are
+/// not read at the same instant.
 const TOLERANCE_MS: i64 = 2_000;
-/// A broker that was away for longer cannot tell the time that has passed from a clock that is wrong. Milliseconds.
+/// Longer downtime is treated as a jump, because it cannot be distinguished from a wrong clock.
 const ABSENCE_MS: i64 = 3_600_000;
 
-/// Withholds the jumps of the wall clock from what deletes data, until the clock has gone on from there for some time.
+/// Hides wall clock jumps from deletion until the clock has run steadily for a probation period.
 ///
-/// It compares the wall clock with one that nobody sets and that goes on while the machine is suspended (`CLOCK_BOOTTIME`), so that a night's sleep is no
-/// jump. While the two disagree, data is deleted by the earlier of two times: what the wall clock shows, and what it would show without the jump. So
-/// nothing is deleted too early, whichever of them is right, and a clock that jumps forwards and back has done nothing.
+/// The reference is `CLOCK_BOOTTIME`, which cannot be set and keeps running during suspend, so a suspend is
+/// not a jump. While the clocks disagree, deletion uses the earlier of the wall clock time and the time
+/// without the jump. Nothing is deleted early, whichever is right, and a jump that is reverted has no effect.
 ///
-/// At the start it compares with the time when this broker last wrote. If that is more than an hour off, either the broker was away or the clock is wrong;
-/// after the same time of proof it was the former.
+/// At startup, the reference is the time of the broker's last write. A difference of more than an hour means
+/// either downtime or a wrong clock, and is accepted as downtime after the same probation period.
 #[derive(Debug, Clone)]
 pub struct ClockGuard {
     proving_ms: i64,
@@ -26,38 +28,38 @@ pub struct ClockGuard {
     doubted: Option<Doubted>,
 }
 
-/// Both clocks at one moment.
+/// A simultaneous reading of both clocks.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     wall: WallClockMs,
     boot_ms: i64,
 }
 
-/// A wall clock that has jumped.
+/// A wall clock jump that is still on probation.
 #[derive(Debug, Clone, Copy)]
 struct Doubted {
     since_boot_ms: i64,
     latest: Reading,
 }
 
-/// What a look at the clocks has found, worth a line in the log.
+/// A change of the guard's state, for logging.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockEvent {
-    /// The wall clock has jumped by so much. Milliseconds, negative if it went back.
+    /// The wall clock jumped by this many ms; negative if backwards.
     Jumped(i64),
-    /// It shows again what it would show without the jump.
+    /// The jump was undone.
     Returned,
-    /// It has gone on from where it jumped to: that is the time now.
+    /// The probation period has passed, and the new time is trusted.
     Proven,
 }
 
 impl Reading {
-    /// What this clock shows at a later moment if nobody sets it.
+    /// The expected wall clock time at `boot_ms`, if the clock is not set in between.
     fn at(&self, boot_ms: i64) -> WallClockMs {
         self.wall + boot_ms.saturating_sub(self.boot_ms)
     }
 
-    /// By how much a later reading is ahead of that.
+    /// How far `later` is ahead of the expected time, in ms.
     fn jump_to(&self, later: Reading) -> i64 {
         later.wall.0.saturating_sub(self.at(later.boot_ms).0)
     }
@@ -68,7 +70,8 @@ impl Reading {
 }
 
 impl ClockGuard {
-    /// A guard whose clock has to go on for `proving_ms` after a jump. `last_written` is when this broker last wrote anything, if it ever has.
+    /// `probation_ms` is clamped to its bounds. `last_written` is the time of the broker's last write, if
+    /// any.
     pub fn new(proving_ms: i64, last_written: Option<WallClockMs>, wall: WallClockMs, boot_ms: i64) -> Self {
         let now = Reading { wall, boot_ms };
         let proving_ms = proving_ms.clamp(PROVING_MS_MIN, PROVING_MS_MAX);
@@ -82,17 +85,18 @@ impl ClockGuard {
         }
     }
 
-    /// For how long a clock has to go on after a jump. Milliseconds.
+    /// How long the wall clock must run steadily after a jump.
     pub fn proving_ms(&self) -> i64 {
         self.proving_ms
     }
 
-    /// By how much the wall clock differs from what it would show without its jump, while that is in doubt. Milliseconds.
+    /// The size of the jump that is on probation, or 0 if there is none.
     pub fn doubted_ms(&self) -> i64 {
         self.doubted.map_or(0, |doubted| self.trusted.jump_to(doubted.latest))
     }
 
-    /// Looks at both clocks: about every second, and whenever something is about to be deleted. Answers the time to delete by.
+    /// Records a reading of both clocks, and returns the time to use for deletion. Called about once per
+    /// second, and before each deletion.
     pub fn look(&mut self, wall: WallClockMs, boot_ms: i64) -> (ProvenWallClockMs, Option<ClockEvent>) {
         let now = Reading { wall, boot_ms };
         let without_jump = self.trusted.at(boot_ms);
@@ -139,14 +143,15 @@ mod tests {
     }
 
     impl Machine {
-        /// It starts with a clock that is ahead by so much, and has last written so long ago.
+        /// Starts with a clock that is `ahead_ms` fast, `downtime_ms` after the last write.
         fn start(ahead_ms: i64, away_ms: Option<i64>) -> Self {
             let last_written = away_ms.map(|away_ms| WallClockMs(BEGAN - away_ms));
             let guard = ClockGuard::new(PROVING, last_written, WallClockMs(BEGAN + ahead_ms), 0);
             Machine { guard, boot_ms: 0, ahead_ms, events: Vec::new() }
         }
 
-        /// Looks every second; by how much the time to delete by is ahead of the true time, at most.
+        /// Advances by `ms` with one reading per second. Returns the largest lead of the deletion time over
+        /// the true time.
         fn pass(&mut self, ms: i64) -> i64 {
             let looks = (0..ms / SECOND).map(|_| {
                 self.boot_ms += SECOND;
@@ -170,7 +175,7 @@ mod tests {
             machine.ahead_ms = 0;
             assert_eq!(machine.pass(HOUR), 0);
             assert_eq!(machine.guard.doubted_ms(), 0);
-            assert_eq!(machine.events, [ClockEvent::Jumped(8 * DAY), ClockEvent::Returned], "told once");
+            assert_eq!(machine.events, [ClockEvent::Jumped(8 * DAY), ClockEvent::Returned], "each event is reported once");
         }
     }
 
@@ -191,11 +196,11 @@ mod tests {
         machine.ahead_ms = -HOUR;
         assert_eq!(machine.pass(60 * SECOND), -HOUR);
         machine.ahead_ms = 0;
-        assert_eq!(machine.pass(SECOND), 0, "where it was there is nothing to prove");
+        assert_eq!(machine.pass(SECOND), 0, "a reverted jump needs no probation");
         machine.ahead_ms = -HOUR;
         machine.pass(2 * PROVING);
         machine.ahead_ms = 0;
-        assert_eq!(machine.pass(PROVING), -HOUR, "the time an hour ago was proven meanwhile");
+        assert_eq!(machine.pass(PROVING), -HOUR, "the backward jump had been accepted");
     }
 
     #[test]
@@ -222,7 +227,7 @@ mod tests {
         let mut machine = Machine::start(0, Some(30 * DAY));
         assert_eq!(machine.pass(PROVING - SECOND), -30 * DAY);
         assert_eq!(machine.pass(SECOND), 0);
-        assert_eq!(Machine::start(0, Some(60 * SECOND)).pass(SECOND), 0, "a restart is no absence");
+        assert_eq!(Machine::start(0, Some(60 * SECOND)).pass(SECOND), 0, "short downtime needs no probation");
     }
 
     #[test]

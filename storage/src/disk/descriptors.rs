@@ -1,8 +1,9 @@
-//! Want of file descriptors passes.
+//! Retries opens that fail for lack of file descriptors.
 //!
-//! How many a process may have is known, and who serves clients leaves some for the disk. But the system's own table (ENFILE) is shared with all other
-//! programs. A file that cannot be opened for that reason is no failure of the disk: it is opened a little later, and who needs it waits. As with a slow
-//! disk, appends go on while the journal has room.
+//! The process's limit is known, and the network layer reserves some descriptors for storage. The system-wide
+//! table (ENFILE), however, is shared with other programs. Exhaustion is transient and not a disk failure, so
+//! the open is retried while the caller waits. As with a slow disk, appends continue while the journal has
+//! capacity.
 
 use std::{
     io,
@@ -13,12 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Time between two attempts.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
-/// While it lasts, the log has a line as often as this.
+/// The minimum interval between log lines about exhaustion.
 const COMPLAINT_INTERVAL_MS: u64 = 60_000;
 
-/// Whether `error` means that no descriptor is left, of this process's or of the system's. Tells it in the log, now and then.
+/// Whether `error` is EMFILE or ENFILE. Logs it, with a rate limit.
 pub(super) fn are_used_up(error: &io::Error) -> bool {
     let are_used_up = matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
     if are_used_up && is_complaint_due() {
@@ -35,7 +35,7 @@ fn is_complaint_due() -> bool {
     now_ms >= next_ms && NEXT_MS.compare_exchange(next_ms, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
 }
 
-/// Opens something on a helper thread, as soon as there is a descriptor for it.
+/// Retries `open` until a descriptor is available. Blocks, so it must run on a helper thread.
 pub(super) fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {

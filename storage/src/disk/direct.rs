@@ -1,14 +1,15 @@
-//! The real disk: direct I/O through glommio's ring or a [`FileRing`], directory operations on glommio's helper thread. The fallback does all of it
-//! on I/O threads (`threaded.rs`).
+//! The real disk: direct I/O through glommio's ring or a [`FileRing`], directory operations on glommio's
+//! helper thread. The fallback does all of it on I/O threads (`threaded.rs`).
 //!
-//! What of glommio 0.9 matters here:
-//! - it decides once per process and device whether the device can be polled by trying a read, and takes disks for pollable that are not;
-//!   then it spins during I/O. A *write-only* file cannot be read, so if one is opened first the answer is "no": [`DirectDisk::new`] does that;
-//! - `DmaFile::read_at` may return bytes that are not the file's near its end: only `read_at_aligned` is used;
-//! - it panics if a file loses its name while it is being opened (`open.rs`), and on a read of zero bytes when its registered buffers are used up;
-//! - it has no directory listing or synchronisation off the executor's thread: those run through `spawn_blocking`.
+//! Workarounds for glommio 0.9:
+//! - It probes each device once per process for polled I/O by trying a read. It gets false positives, and
+//!   then spins during I/O. The probe fails on a *write-only* file, so [`DirectDisk::new`] opens one first.
+//! - `DmaFile::read_at` may return garbage near the end of a file, so only `read_at_aligned` is used.
+//! - It panics if a file is renamed or removed while it is being opened (`open.rs`), and on a zero-length
+//!   read when its registered buffers are exhausted.
+//! - It cannot list or sync directories off the executor's thread, so those operations use `spawn_blocking`.
 //!
-//! Files that go are given back by a thread of their own (`giving_back.rs`).
+//! A background thread removes deleted files (`deleter.rs`).
 
 use super::{
     BLOCK, BufferPool, DirEntry, Disk, DiskResult, IoBuf, NameStep, OpenMode, Surveyed, SurveyedFile,
@@ -33,31 +34,32 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// Threads of one [`Disk::survey`].
+/// The number of threads for one [`Disk::scan_dirs`].
 const SURVEY_THREADS: usize = 4;
 
-/// A ring that reads, writes and syncs in glommio's place. It keeps the file and the bytes until the kernel has done with them, also if the future is dropped.
+/// An io_uring that reads, writes and syncs instead of glommio's. It keeps the file and the buffer alive
+/// until the operation completes, even if the future is dropped.
 pub trait FileRing: fmt::Debug {
     /// Reads into `buffer`, and returns the part that was filled.
     fn read(&self, file: Rc<DmaFile>, pos: u64, buffer: IoBuf) -> LocalBoxFuture<'_, io::Result<IoBuf>>;
-    /// Writes at a position; how many bytes were written.
+    /// Writes at `pos`, and returns the number of bytes written.
     fn write(&self, file: Rc<DmaFile>, pos: u64, bytes: Bytes) -> LocalBoxFuture<'_, io::Result<usize>>;
     /// fdatasync(2).
     fn sync_data(&self, file: Rc<DmaFile>) -> LocalBoxFuture<'_, io::Result<()>>;
 }
 
-/// Told of every operation of a [`DirectDisk`] that glommio carries out: an executor that sleeps while one is in progress can be found out and woken from outside.
+/// Observes the operations of a [`DirectDisk`] that glommio executes, so that a watchdog can wake an executor
+/// that sleeps while one is in flight.
 pub trait DiskObserver: fmt::Debug {
-    /// An operation begins.
     fn begun(&self);
-    /// An operation's result, or its abandonment, has been taken note of.
+    /// Called when an operation has completed or been cancelled.
     fn ended(&self);
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observed(Option<Rc<dyn DiskObserver>>);
 
-/// An operation in progress.
+/// A guard for an in-flight operation, which notifies the observer on drop.
 pub(super) struct Operation(Observed);
 
 impl Observed {
@@ -95,16 +97,18 @@ enum Backend {
 }
 
 impl DirectDisk {
-    /// The disk for data below `data_dir` (which must exist). Has to be called on every executor before any other file of that file system
-    /// is opened through glommio: it settles glommio's probe for polled I/O on "no" (see the module's documentation).
+    /// Creates the disk for `data_dir`, which must exist. Must be called on every executor before glommio
+    /// opens any other file on that file system, because it disables polled I/O (see the module
+    /// documentation).
     ///
-    /// `max_free_buffer_bytes` bounds the unused I/O buffers that are kept for the next user.
+    /// `max_free_buffer_bytes` limits the unused I/O buffers that are kept for reuse.
     pub async fn new(data_dir: &Path, max_free_buffer_bytes: usize) -> DiskResult<Self> {
         settle_poll_probe(data_dir).await?;
         Ok(Self::with(Backend::Glommio(Opener::new()), max_free_buffer_bytes))
     }
 
-    /// The same disk on I/O threads. It works on any executor, and uses neither an observer nor a ring.
+    /// Creates a disk that uses I/O threads. It works on any executor, and uses neither an observer nor a
+    /// ring.
     pub async fn on_threads(
         data_dir: &Path,
         max_free_buffer_bytes: usize,
@@ -151,17 +155,16 @@ impl DirectDisk {
         self.offload(move || work(&owned)).await.map_err(|source| DiskError::new(op, path, source))
     }
 
-    /// The same disk, whose operations `observer` is told of from now on.
+    /// Reports subsequent operations to `observer`.
     pub fn observed_by(self, observer: Rc<dyn DiskObserver>) -> Self {
         Self { observed: Observed(Some(observer)), ..self }
     }
 
-    /// The same disk, whose files are read, written and synced through `ring`.
+    /// Routes reads, writes and syncs through `ring`.
     pub fn with_ring(self, ring: Rc<dyn FileRing>) -> Self {
         Self { ring: Some(ring), ..self }
     }
 
-    /// The pool that buffers come from.
     pub fn pool(&self) -> &BufferPool {
         &self.pool
     }
@@ -170,7 +173,7 @@ impl DirectDisk {
 /// Opens a write-only `DmaFile` on the file system of `dir`, so that glommio does not use polled I/O there.
 pub async fn settle_poll_probe(dir: &Path) -> DiskResult<()> {
     let path = dir.join(format!(".probe-{}", std::process::id()));
-    // The name is unique per executor too: several of them probe at the same time.
+    // The name must also be unique per executor, because they probe concurrently.
     let path = path.with_extension(format!("{:?}", std::thread::current().id()).replace(['(', ')'], ""));
     let file = OpenOptions::new()
         .write(true)
@@ -190,7 +193,7 @@ fn sync_directory(dir: &Path) -> io::Result<()> {
     open_patiently(|| std::fs::File::open(dir))?.sync_all()
 }
 
-/// Several threads, so that a disk that has to be asked for directories and inodes is asked for several at a time.
+/// Uses several threads, so that uncached directories and inodes are read concurrently.
 fn survey_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<Surveyed>> {
     let part = dirs.len().div_ceil(SURVEY_THREADS).max(1);
     std::thread::scope(|scope| {
@@ -199,14 +202,14 @@ fn survey_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<Surveyed>>
         };
         let begin = |dirs| {
             let thread = std::thread::Builder::new().name("survey".to_owned());
-            // Where no further thread is allowed this one does it.
+            // If no thread can be spawned, the current one scans these directories.
             thread.spawn_scoped(scope, move || look(dirs)).map_err(|_| dirs)
         };
         let parts: Vec<_> = dirs.chunks(part).map(begin).collect();
         let mut all = Vec::with_capacity(dirs.len());
         for part in parts {
             all.extend(match part {
-                Ok(thread) => thread.join().expect("looking into a directory does not panic")?,
+                Ok(thread) => thread.join().expect("scanning a directory does not panic")?,
                 Err(dirs) => look(dirs)?,
             });
         }
@@ -238,7 +241,7 @@ fn survey_one(dir: &Path, file: &str) -> DiskResult<Surveyed> {
     for entry in open_patiently(|| std::fs::read_dir(dir)).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         let metadata = entry.metadata().map_err(fail)?;
-        // Our own names are ASCII; what is not UTF-8 is not ours.
+        // The broker's file names are ASCII, so names that are not UTF-8 can be skipped.
         if let (Ok(name), false) = (entry.file_name().into_string(), metadata.is_dir()) {
             files.push(SurveyedFile {
                 name,
@@ -299,7 +302,7 @@ impl Disk for DirectDisk {
             let mut entries = Vec::new();
             for entry in open_patiently(|| std::fs::read_dir(dir))? {
                 let entry = entry?;
-                // Our own names are ASCII; what is not UTF-8 is not ours.
+                // The broker's file names are ASCII, so names that are not UTF-8 can be skipped.
                 if let Ok(name) = entry.file_name().into_string() {
                     entries.push(DirEntry { name, is_dir: entry.file_type()?.is_dir() });
                 }
@@ -369,13 +372,14 @@ impl Disk for DirectDisk {
         if self.giving_back.get().is_none() {
             match GivingBack::start() {
                 Ok(started) => drop(self.giving_back.set(started)),
-                // Where no further thread is allowed it goes at once: better a slow moment than a full disk.
+                // If no thread can be spawned, remove it immediately: a brief stall is better than a full
+                // disk.
                 Err(_) => {
                     return self.blocking("remove", path, giving_back::remove_at_once).await;
                 }
             }
         }
-        self.giving_back.get().expect("it was just started").take(path);
+        self.giving_back.get().expect("started above").take(path);
         Ok(())
     }
 

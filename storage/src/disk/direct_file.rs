@@ -44,7 +44,7 @@ impl DirectFile {
         }
     }
 
-    /// Its length, and how many names it has.
+    /// Returns the file's length and its number of hard links.
     fn status(&self) -> DiskResult<(u64, u64)> {
         sys::file_status(self.descriptor()).map_err(self.fail("stat"))
     }
@@ -66,8 +66,8 @@ impl DiskFile for DirectFile {
         };
         let written = written.map_err(self.fail("write"))?;
         if written != len {
-            // The kernel writes less than asked when space runs out, and reports ENOSPC only for the next write. That is not
-            // attempted: a journal must not try again, and a flusher starts over from its own state.
+            // A full disk causes a short write, and only the next write would report ENOSPC. The rest is not
+            // retried: the journal must never retry, and the flusher restarts from its own state.
             let what = format!("no space left: {written} of {len} bytes were written");
             return Err(self.fail("write")(io::Error::new(io::ErrorKind::StorageFull, what)));
         }
@@ -95,7 +95,7 @@ impl DiskFile for DirectFile {
         };
         let filled = filled.map_err(self.fail("read"))?.into_bytes();
         let wanted = filled.slice(skip.min(filled.len())..filled.len().min(skip + len));
-        // A short result must not keep a large buffer.
+        // A short result must not pin a large buffer.
         Ok(if wanted.len() < aligned / 2 { Bytes::copy_from_slice(&wanted) } else { wanted })
     }
 

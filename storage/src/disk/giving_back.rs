@@ -1,11 +1,13 @@
-//! Giving the space of removed files back, slowly.
+//! Removes deleted files in the background, and frees their space incrementally.
 //!
-//! Where free space is discarded at once (the mount option `discard`, or a journal-less ext4), removing a file of 1 GiB keeps the device busy for a quarter of a second, and a
-//! journal's write that comes meanwhile waits for all of it. So files are made shorter step by step on a thread of their own, with pauses in which
-//! others get their turn. They go only a while after they were let go, so that reads under way end as they began.
+//! Where freed blocks are discarded synchronously (the `discard` mount option, or ext4 without a journal),
+//! removing a 1 GiB file occupies the device for about 250 ms and stalls journal writes for that long. A
+//! dedicated thread therefore truncates files in steps, with pauses for other I/O. It starts after a delay,
+//! so that in-flight reads can complete.
 //!
-//! A file loses its name first, and is made shorter only if it has no other: a backup made of hard links (`cp -al`, `rsync --link-dest`) holds the same file. If
-//! the process ends in between, the system frees the rest at once, when no journal waits for it.
+//! A file is unlinked first, and truncated only if it has no other link, because a backup made of hard links
+//! (`cp -al`, `rsync --link-dest`) shares the inode. If the process exits in between, the kernel frees the
+//! rest in one step, when there are no journal writes to stall.
 
 use super::descriptors::open_patiently;
 use std::{
@@ -17,14 +19,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What is taken off a file at once. Bytes.
-/// A synced write beside it waits for 3 to 5 ms.
+/// The size of one truncation step, which delays a concurrent synced write by 3 to 5 ms.
 const STEP_BYTES: u64 = 4 << 20;
 const PAUSE: Duration = Duration::from_millis(4);
-/// What a read can take at most, with a lot to spare.
+/// The delay before removal: a generous upper bound on the duration of a read.
 const DELAY: Duration = Duration::from_secs(10);
 
-/// The way to the thread. It ends with its senders; what is left then is found by the next start.
+/// A handle to the removal thread, which exits after the handle is dropped. The next startup finds any
+/// leftover files.
 #[derive(Debug)]
 pub(super) struct GivingBack(mpsc::Sender<(Instant, PathBuf)>);
 
@@ -46,7 +48,7 @@ impl GivingBack {
     }
 
     pub fn take(&self, path: &Path) {
-        // The thread ends after its senders only.
+        // Cannot fail, because the thread outlives the sender.
         let _ = self.0.send((Instant::now(), path.to_owned()));
     }
 }
@@ -62,7 +64,7 @@ fn remove(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
-/// Removes a file, or a directory with its files, without making them shorter first: reads under way end as they began.
+/// Removes a file, or a directory with its files, without truncating them, so in-flight reads are unaffected.
 pub(super) fn remove_at_once(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path)?.is_dir() {
         true => fs::remove_dir_all(path),

@@ -1,4 +1,5 @@
-//! A pool of threads for blocking file operations. Threads start on demand, with the CPU affinity of the shard that needs them.
+//! A pool of threads for blocking file operations. Threads start on demand, with the CPU affinity of the
+//! shard that needs them.
 
 use futures::channel::oneshot;
 use std::{
@@ -43,7 +44,7 @@ impl IoThreads {
         Ok(pool)
     }
 
-    /// Runs `work` to its end, even if the future is dropped after its first poll.
+    /// Runs `work` to completion, even if the future is dropped after its first poll.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let (sender, result) = oneshot::channel();
         self.submit(Box::new(move || drop(sender.send(work()))));

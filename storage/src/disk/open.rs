@@ -1,9 +1,10 @@
 //! Opens files for direct I/O without running into two defects of glommio 0.9.
 //!
-//! - `dma_open` unwraps `statfs(path)` after the file is open, so it panics if the file is renamed or removed in between. The file is therefore opened with
-//!   `buffered_open`, which reports errors, and reopened through `/proc/self/fd`, a path that stays valid while the first descriptor is open.
-//! - An open that is cancelled after the kernel has completed it leaks its descriptor, and a client cancels reads by disconnecting. So each open runs to its
-//!   end in a task of its own.
+//! - `dma_open` unwraps `statfs(path)` after the file is open, so it panics if the file is renamed or removed
+//!   in between. The file is therefore opened with `buffered_open`, which reports errors, and reopened
+//!   through `/proc/self/fd`, a path that stays valid while the first descriptor is open.
+//! - An open that is cancelled after the kernel has completed it leaks its descriptor, and a client cancels
+//!   reads by disconnecting. So each open runs to completion in its own task.
 
 use super::{OpenMode, descriptors};
 use futures::lock::Mutex;
@@ -26,7 +27,8 @@ const OWN_DESCRIPTORS: &str = "/proc/self/fd";
 #[derive(Debug)]
 pub(super) struct Opener {
     has_procfs: bool,
-    /// Held while retrying for lack of descriptors. An open needs two, so concurrent retries could take one each for ever.
+    /// Held while retrying for lack of descriptors. An open needs two, so concurrent retries could livelock
+    /// with one each.
     retrying: Mutex<()>,
 }
 
@@ -41,7 +43,8 @@ impl Opener {
         Rc::new(Self { has_procfs, retrying: Mutex::new(()) })
     }
 
-    /// Opens a file, waiting for descriptors if there are none. `guard` is dropped when glommio is done, even if this future is dropped earlier.
+    /// Opens a file, waiting for descriptors if there are none. `guard` is dropped when glommio is done, even
+    /// if this future is dropped earlier.
     pub async fn open(
         self: &Rc<Self>,
         path: &Path,
@@ -69,7 +72,8 @@ impl Opener {
         }
     }
 
-    /// Clears `mode.create` once the file exists, so that a retry does not fail on the file that it has created itself.
+    /// Clears `mode.create` once the file exists, so that a retry does not fail on the file that it has
+    /// created itself.
     async fn try_open(&self, path: &Path, mode: &mut OpenMode) -> glommio::Result<DmaFile, ()> {
         if !self.has_procfs {
             return options(*mode).dma_open(path).await;
@@ -93,7 +97,7 @@ fn options(mode: OpenMode) -> OpenOptions {
     options
 }
 
-/// The system's error, with its errno.
+/// Extracts the OS error, preserving its errno.
 pub(super) fn io_error(error: GlommioError<()>) -> io::Error {
     match error {
         GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. } => source,

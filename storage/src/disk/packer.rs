@@ -12,12 +12,13 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    /// One item keeps up to `buffer_bytes` in memory.
+    /// A single retained item can pin up to `buffer_bytes` of memory.
     pub fn new(buffer_bytes: usize) -> Self {
         Packer { buffer_bytes, rest: None }
     }
 
-    /// Returns a copy that `patch` has edited, and the bytes left unused in a buffer that was too short for it.
+    /// Copies `item` and applies `patch` to the copy. Also returns the bytes wasted at the end of the
+    /// previous buffer, if the item did not fit.
     pub fn copy(&mut self, disk: &impl Disk, item: &[u8], patch: impl FnOnce(&mut [u8])) -> (Bytes, usize) {
         let full = self.rest.take_if(|rest| rest.len() < item.len());
         let rest = self.rest.get_or_insert_with(|| disk.alloc(self.buffer_bytes.max(item.len())));

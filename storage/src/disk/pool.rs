@@ -1,13 +1,14 @@
-//! Block-aligned buffers for direct I/O, pooled, and their journey to other threads and back.
+//! A pool of block-aligned buffers for direct I/O, which can be shared across threads.
 //!
-//! A buffer is written by one owner ([`IoBuf`]), then frozen ([`FrozenBuf`]) and shared in slices ([`Bytes`]) that any thread may
-//! hold and drop. Whoever drops the last reference puts the memory back into the pool's free list, which is the one structure here that
-//! threads share (a mutex around a few vectors, taken once per buffer and not per slice).
+//! A buffer is written by one owner ([`IoBuf`]), then frozen ([`FrozenBuf`]) and shared as slices ([`Bytes`])
+//! that any thread may hold and drop. Dropping the last reference returns the memory to the pool's free list.
+//! That list is the only state that threads share, and its mutex is taken per buffer, not per slice.
 //!
-//! The memory is glommio's `DmaBuffer`, because only that type can be written through its ring. This module holds the storage crate's
-//! `unsafe` buffer code for three reasons: `DmaBuffer` is not `Send` although the kind used here (plain heap memory, not part of a
-//! ring's registered region) is free of thread affinity; a `DmaBuffer` can only be written as a whole, while we write a prefix;
-//! and a buffer that was [split](IoBuf::split_to) is read at its front while it is filled at its back.
+//! The memory is glommio's `DmaBuffer`, because only that type can be written through its ring. This module
+//! holds the storage crate's `unsafe` buffer code for three reasons: `DmaBuffer` is not `Send` although the
+//! kind used here (plain heap memory, not part of a ring's registered region) is free of thread affinity; a
+//! `DmaBuffer` can only be written as a whole, while we write a prefix; and a buffer that was
+//! [split](IoBuf::split_to) is read at its front while it is filled at its back.
 
 use super::{BLOCK, block_align, prefault::IdleThread};
 use bytes::Bytes;
@@ -21,12 +22,13 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
-/// Up to this size there are so many of each capacity that nothing is gained by giving out larger ones.
+/// Up to this size, every size class has enough free buffers that substituting a larger one gains nothing.
 const SMALL_BYTES: usize = 64 * 1024;
 
-/// The size of a buffer that large commits share. It consists of huge pages, which direct I/O pins and the processor copies faster.
+/// The size of a buffer that large commits share. It consists of huge pages, which are faster to pin for
+/// direct I/O and to copy.
 pub const CHUNK_BYTES: usize = 4 << 20;
-/// Unused chunks that the pool tries to have.
+/// The number of free chunks that the pool tries to keep ready.
 const SPARE_CHUNKS: usize = 2;
 
 /// The pool of an executor's I/O buffers. Cheap to clone; all clones are the same pool.
@@ -35,11 +37,11 @@ pub struct BufferPool {
     home: Arc<Home>,
 }
 
-/// The free list that buffers return to, from whatever thread.
+/// The state that the pool shares with its buffers, which may be released on any thread.
 struct Home {
     max_free_bytes: usize,
     free: Mutex<FreeList>,
-    /// `None` if no further thread is allowed.
+    /// `None` if the thread could not be spawned.
     prefault: OnceLock<Option<IdleThread>>,
 }
 
@@ -47,16 +49,16 @@ struct Home {
 struct FreeList {
     by_capacity: BTreeMap<usize, Vec<HeapBuffer>>,
     free_bytes: usize,
-    /// Of buffers that were handed out and have not come back.
+    /// The total size of the buffers in use.
     used_bytes: usize,
 }
 
 /// A `DmaBuffer` that is known to be plain heap memory.
 struct HeapBuffer(DmaBuffer);
 
-// SAFETY: `HeapBuffer::new` is the only constructor and takes the memory from `allocate_dma_buffer_global`, which uses the global
-// allocator and gives `DmaBuffer` its `Sys` storage: a pointer and a layout, without reference to an executor or a ring. Such memory
-// may be read, written and freed on any thread.
+// SAFETY: `HeapBuffer::new` is the only constructor and takes the memory from `allocate_dma_buffer_global`,
+// which uses the global allocator and gives `DmaBuffer` its `Sys` storage: a pointer and a layout, without
+// reference to an executor or a ring. Such memory may be read, written and freed on any thread.
 unsafe impl Send for HeapBuffer {}
 // SAFETY: as above; through a shared reference the bytes can only be read.
 unsafe impl Sync for HeapBuffer {}
@@ -64,21 +66,23 @@ unsafe impl Sync for HeapBuffer {}
 impl HeapBuffer {
     fn new(capacity: usize) -> Self {
         let mut buffer = glommio::allocate_dma_buffer_global(capacity);
-        // Fresh heap memory is uninitialised: this makes the reference to it sound. It also faults the pages in, once per buffer and not
-        // once per write.
-        // SAFETY: the pointer is valid for `capacity` bytes, and nobody else knows it yet.
+        // Zeroing makes references to the uninitialized memory sound. It also faults the pages in, once per
+        // buffer instead of once per write.
+        //
+        // SAFETY: the pointer is valid for `capacity` bytes, and is not aliased yet.
         unsafe { std::ptr::write_bytes(buffer.as_mut_ptr(), 0, capacity) };
         Self(buffer)
     }
 }
 
 impl BufferPool {
-    /// A pool that keeps at most `max_free_bytes` of unused buffers; what comes back beyond that is freed.
+    /// Creates a pool that keeps at most `max_free_bytes` of unused buffers, and frees the excess.
     pub fn new(max_free_bytes: usize) -> Self {
         Self { home: Arc::new(Home { max_free_bytes, free: Mutex::default(), prefault: OnceLock::new() }) }
     }
 
-    /// A buffer of at least `len` bytes, with unspecified content. It may be larger than its `size_class`: a new one would have to be cleared.
+    /// Returns a buffer of at least `len` bytes, with unspecified content. It may exceed its `size_class`,
+    /// because reusing a larger buffer avoids zeroing a new one.
     pub fn alloc(&self, len: usize) -> IoBuf {
         let capacity = size_class(len);
         let reused = {
@@ -115,12 +119,12 @@ impl BufferPool {
         }
     }
 
-    /// Bytes in buffers that somebody holds, as a whole or by a slice.
+    /// The total size of the buffers that are still referenced, whole or through a slice.
     pub fn used_bytes(&self) -> usize {
         self.home.lock().used_bytes
     }
 
-    /// Bytes in unused buffers that wait for their next user.
+    /// The total size of the buffers in the free list.
     pub fn free_bytes(&self) -> usize {
         self.home.lock().free_bytes
     }
@@ -132,8 +136,9 @@ impl fmt::Debug for BufferPool {
     }
 }
 
-/// The capacity that a new buffer for `len` bytes has: powers of two up to 64 KiB, then four steps per power of two, so that one
-/// that is pinned by cached batches is at most a quarter larger than its content; one that is used again may be larger.
+/// The capacity of a new buffer for `len` bytes: powers of two up to 64 KiB, then four steps per power of
+/// two. A large buffer that cached batches pin thus exceeds its content by at most 25%, although a reused one
+/// may be larger.
 pub fn size_class(len: usize) -> usize {
     let len = block_align(len.max(1));
     if len <= SMALL_BYTES {
@@ -145,7 +150,7 @@ pub fn size_class(len: usize) -> usize {
 
 impl Home {
     fn lock(&self) -> MutexGuard<'_, FreeList> {
-        // The list is consistent between any two statements, so a panic elsewhere does no harm.
+        // The list is consistent between any two statements, so poisoning can be ignored.
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -156,7 +161,7 @@ impl Home {
             free.put(buffer);
         }
         loop {
-            // Freed without the lock.
+            // The buffer is freed outside the lock.
             let surplus = self.lock().take_surplus(self.max_free_bytes);
             if surplus.is_none() {
                 return;
@@ -172,7 +177,8 @@ impl FreeList {
         Some(buffer)
     }
 
-    /// The smallest buffer of at least this capacity, but of large ones none that is more than half as large again.
+    /// Takes the smallest free buffer that fits: an exact match for small sizes, and up to 50% larger for
+    /// large ones.
     fn take_fitting(&mut self, capacity: usize) -> Option<HeapBuffer> {
         let most = if capacity > SMALL_BYTES { capacity + capacity / 2 } else { capacity };
         let (&fitting, _) = self.by_capacity.range(capacity..=most).find(|(_, free)| !free.is_empty())?;
@@ -185,8 +191,9 @@ impl FreeList {
         self.by_capacity.entry(capacity).or_default().push(buffer);
     }
 
-    /// If there are more bytes than that: a buffer of the size of which most are unused. So those that come back by the thousand leave room for the few of another size that are
-    /// wanted as often: a new one has to be cleared.
+    /// If the list exceeds `max_free_bytes`, evicts a buffer of the size class with the most free bytes. A
+    /// class that is released in bulk thus cannot displace the few, frequently used buffers of another, whose
+    /// replacements would need zeroing.
     fn take_surplus(&mut self, max_free_bytes: usize) -> Option<HeapBuffer> {
         if self.free_bytes <= max_free_bytes {
             return None;
@@ -196,7 +203,7 @@ impl FreeList {
     }
 }
 
-/// A buffer on its way; returns home when dropped.
+/// A buffer in use, which returns to the pool on drop.
 struct Shared {
     buffer: ManuallyDrop<HeapBuffer>,
     home: Arc<Home>,
@@ -210,29 +217,30 @@ impl Drop for Shared {
     }
 }
 
-/// A part of a buffer's memory that overlaps no other piece.
+/// A range of a buffer that overlaps no other region.
 struct Piece {
-    /// Only keeps the memory alive: a reference to all of its bytes would overlap a piece that is being filled.
+    /// Only keeps the memory alive: a reference to all its bytes would alias a region that is being written.
     memory: Arc<Shared>,
     start: *mut u8,
     len: usize,
 }
 
-// SAFETY: `start` points into `memory`, which is `Send`, at bytes that only this piece refers to.
+// SAFETY: `start` points into `memory`, which is `Send`, at bytes that only this region refers to.
 unsafe impl Send for Piece {}
 
 impl AsRef<[u8]> for Piece {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: `memory` keeps the bytes alive, they are initialized, and writing them needs this piece exclusively.
+        // SAFETY: `memory` keeps the bytes alive, they are initialized, and writing them requires exclusive
+        // access to this region.
         unsafe { std::slice::from_raw_parts(self.start, self.len) }
     }
 }
 
-/// A block-aligned buffer that its one owner fills. Dereferences to its bytes.
+/// A uniquely owned, writable, block-aligned buffer. Dereferences to its bytes.
 pub struct IoBuf(Piece);
 
 impl IoBuf {
-    /// Ends writing; from here on the bytes are shared and never change.
+    /// Makes the buffer immutable and shareable.
     pub fn freeze(self) -> FrozenBuf {
         FrozenBuf { shared: Arc::clone(&self.0.memory), bytes: Bytes::from_owner(self.0) }
     }
@@ -242,13 +250,14 @@ impl IoBuf {
         Bytes::from_owner(self.0)
     }
 
-    /// Takes off the first `len` bytes. Both parts keep all of the memory. The rest stays aligned only if `len` is whole blocks.
+    /// Splits off the first `len` bytes. Either part keeps the whole allocation alive. The remainder stays
+    /// aligned only if `len` is a multiple of the block size.
     ///
     /// # Panics
-    /// If it is shorter.
+    /// If `len` exceeds the buffer's length.
     pub fn split_to(&mut self, len: usize) -> IoBuf {
         let Piece { memory, start, len: total } = &mut self.0;
-        assert!(len <= *total, "a piece of {len} bytes of {total}");
+        assert!(len <= *total, "cannot split {len} bytes off a buffer of {total}");
         let front = Piece { memory: Arc::clone(memory), start: *start, len };
         (*start, *total) = (start.wrapping_add(len), *total - len);
         IoBuf(front)
@@ -265,7 +274,7 @@ impl Deref for IoBuf {
 
 impl DerefMut for IoBuf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as in `Piece::as_ref`, and this buffer is borrowed exclusively.
+        // SAFETY: as in `Region::as_ref`, and this buffer is borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.0.start, self.0.len) }
     }
 }
@@ -276,8 +285,8 @@ impl fmt::Debug for IoBuf {
     }
 }
 
-/// A buffer whose bytes no longer change: it can be written to disk and handed out in slices, on any thread.
-/// When the last slice is gone the memory returns to the pool that it came from.
+/// An immutable buffer that can be written to disk and sliced, on any thread. Its memory returns to the pool
+/// when the last slice is dropped.
 #[derive(Clone)]
 pub struct FrozenBuf {
     bytes: Bytes,
@@ -295,7 +304,7 @@ impl FrozenBuf {
         &self.bytes
     }
 
-    /// The buffer's size: what one retained slice of it keeps in memory, unless it was split.
+    /// The buffer's size. Unless the buffer was split, this is the memory that any slice of it pins.
     pub fn capacity(&self) -> usize {
         self.bytes.len()
     }
@@ -309,10 +318,11 @@ impl FrozenBuf {
             whole[..len].copy_from_slice(&self.bytes[..len]);
             return whole.freeze().dma_prefix(len);
         }
-        // SAFETY: this makes a second `DmaBuffer` value for the same memory, so three things must hold. (1) It is never dropped as a
-        // `DmaBuffer`, or the memory would be freed twice: `DmaPrefix::drop` takes it apart if it is the last holder, and otherwise keeps
-        // the count above zero for ever. (2) The memory outlives it: `DmaPrefix` holds `keep_alive`, and leaks it in the same case.
-        // (3) Nobody writes the memory meanwhile: frozen buffers are only read, and `Shared` does not return home before (2) ends.
+        // SAFETY: this creates a second `DmaBuffer` for the same memory, so three conditions must hold. (1)
+        // The alias is never dropped, which would be a double free: `DmaPrefix::drop` forgets it if it holds
+        // the last reference, and otherwise leaks a reference. (2) The memory outlives it: `DmaPrefix` holds
+        // `keep_alive`, and leaks it in the latter case. (3) The memory is not written in the meantime:
+        // frozen buffers are read-only, and `keep_alive` prevents its return to the pool.
         let mut twin = unsafe { std::ptr::read(&self.shared.buffer.0) };
         twin.trim_to_size(len);
         DmaPrefix {
@@ -335,7 +345,7 @@ pub(super) struct DmaPrefix {
 }
 
 impl DmaPrefix {
-    /// A handle for `DmaFile::write_rc_at`. May outlive `self` (a dropped write that the kernel still works on).
+    /// A handle for `DmaFile::write_rc_at`. It outlives `self` if a cancelled write is still in flight.
     pub(super) fn handle(&self) -> Rc<DmaBuffer> {
         Rc::clone(&self.twin)
     }
@@ -348,7 +358,8 @@ impl Drop for DmaPrefix {
             unsafe { (ManuallyDrop::take(&mut self.twin), ManuallyDrop::take(&mut self.keep_alive)) };
         match Rc::try_unwrap(twin) {
             Ok(twin) => std::mem::forget(twin),
-            // The write's future was dropped while the kernel holds the memory: give both up. This happens at shutdown only.
+            // The write's future was dropped while the kernel still uses the memory, so leak both. This
+            // happens only at shutdown.
             Err(in_flight) => {
                 std::mem::forget(in_flight);
                 std::mem::forget(keep_alive);
@@ -434,7 +445,7 @@ mod tests {
         drop(few);
         assert_eq!(pool.free_bytes(), 1 << 20);
         let again = [pool.alloc(256 << 10), pool.alloc(256 << 10)];
-        assert_eq!(pool.free_bytes(), 512 << 10, "both had been kept");
+        assert_eq!(pool.free_bytes(), 512 << 10, "both buffers were reused");
         drop(again);
     }
 
@@ -444,11 +455,11 @@ mod tests {
         drop([pool.alloc(8192), pool.alloc(300 << 10), pool.alloc(400 << 10)]);
         let free_bytes = pool.free_bytes();
         let large = pool.alloc(256 << 10);
-        assert_eq!(large.len(), 320 << 10, "the smaller one that is large enough");
+        assert_eq!(large.len(), 320 << 10, "the best fit is reused");
         let another = pool.alloc(256 << 10);
-        assert_eq!(another.len(), 256 << 10, "the other would be too much");
+        assert_eq!(another.len(), 256 << 10, "the remaining buffer is too large");
         let small = pool.alloc(4096);
-        assert_eq!(small.len(), 4096, "there are many of these");
+        assert_eq!(small.len(), 4096, "small sizes require an exact match");
         assert_eq!(pool.free_bytes(), free_bytes - (320 << 10));
     }
 

@@ -1,9 +1,10 @@
-//! A thread that prepares large buffers while its core is idle. The first use of their pages can take milliseconds.
+//! A thread that prepares large buffers while its core is idle. The first use of their pages can take
+//! milliseconds.
 
 use std::io;
 use std::sync::mpsc::{self, SyncSender};
 
-/// Runs jobs at idle priority. It ends when this is dropped.
+/// A thread that runs jobs at idle priority, and exits when this handle is dropped.
 pub(super) struct IdleThread(SyncSender<Box<dyn FnOnce() + Send>>);
 
 impl IdleThread {

@@ -1,12 +1,15 @@
-//! A disk in memory for tests: deterministic, driven by a seed, and as unkind as a real one may be.
+//! A deterministic, seeded in-memory disk for tests, with the worst behavior that a real disk is allowed.
 //!
-//! - [`SimDisk::crash`] gives the disk as it would be found after a power failure: of the writes that were not synced any subset of
-//!   512-byte sectors survives, of the names that were not synced any prefix of the changes (file systems journal metadata in order);
-//! - [`SimDisk::crash_at`] stops the disk at the n-th mutating operation, so that a test can try every one of them;
-//! - operations can be made to fail, syncs to lie, stored bits to flip, space to run out;
-//! - every operation takes a seeded number of polls, so that tasks interleave differently with every seed, or as long as [`SimDisk::set_pace`] says.
+//! - [`SimDisk::crash`] returns the state after a power failure. Any subset of the 512-byte sectors of
+//!   unsynced writes survives, and any prefix of the unsynced directory changes (file systems journal
+//!   metadata in order).
+//! - [`SimDisk::crash_at`] stops the disk at the n-th mutating operation, so that a test can try every crash
+//!   point.
+//! - Tests can inject errors, ineffective syncs, bit flips and a full disk.
+//! - Every operation takes a random number of polls, so that tasks interleave differently with each seed,
+//!   unless [`SimDisk::set_latency`] supplies the delay.
 //!
-//! It needs no executor: `futures::executor::LocalPool` will do.
+//! It runs on any executor, such as `futures::executor::LocalPool`.
 
 mod file;
 mod operations;
@@ -32,11 +35,11 @@ const SECTOR: usize = 512;
 /// What part of the unsynced data survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
-    /// Nothing that was not synced.
+    /// All unsynced data is lost.
     Nothing,
-    /// Everything that was written, synced or not.
+    /// All written data survives, synced or not.
     Everything,
-    /// Each sector by the toss of a seeded coin.
+    /// Each unsynced sector survives with a probability of 50%.
     AnySubset,
 }
 
@@ -49,7 +52,7 @@ pub enum SimOp {
     Sync,
     /// [`DiskFile::read_at`](super::DiskFile::read_at).
     Read,
-    /// Everything that changes names or lengths, and [`Disk::sync_dir`](super::Disk::sync_dir).
+    /// Changes of directory entries or file lengths, and [`Disk::sync_dir`](super::Disk::sync_dir).
     Meta,
 }
 
@@ -74,25 +77,26 @@ struct State {
     operations: u64,
     crash_at: Option<u64>,
     stopped: bool,
-    /// Kinds of operations, how many more of each succeed, and the error number of the others.
+    /// Injected faults, as (operation, remaining successes, errno).
     failing: Vec<(SimOp, u64, i32)>,
     lying_sync: bool,
     is_full: bool,
-    /// Files with this extension cannot be written either.
+    /// Writes to files with this extension fail with ENOSPC.
     copied_on_write: Option<&'static str>,
     free_space: u64,
-    /// Whether the files take their lengths from `free_space`.
+    /// Whether the file lengths are subtracted from `free_space`.
     counts_files: bool,
     pace: Option<Pace>,
     now_ms: i64,
-    /// Some files have several names.
+    /// Whether any hard link has been created.
     has_links: bool,
 }
 
-/// How long an operation takes: it goes on when the future is done.
+/// Models latency: an operation proceeds when the returned future completes.
 type Pace = Rc<dyn Fn(SimOp) -> LocalBoxFuture<'static, ()>>;
 
-/// Directories are durable at once; only names of files are put at risk.
+/// A change of a file's directory entry, which a crash can lose. Directories themselves are durable
+/// immediately.
 enum NameChange {
     Link(PathBuf, InodeId),
     Unlink(PathBuf),
@@ -101,11 +105,11 @@ enum NameChange {
 
 #[derive(Default)]
 struct Inode {
-    /// What a crash cannot take.
+    /// The content that survives any crash.
     durable: Vec<u8>,
-    /// What a reader sees: `durable` with `unsynced` applied.
+    /// The content that reads return: `durable` with `unsynced` applied.
     current: Vec<u8>,
-    /// Oldest first; an entry leaves when it and all before it are durable.
+    /// Oldest first. An entry is removed when it and all earlier ones are durable.
     unsynced: Vec<Pending>,
     modified_ms: i64,
 }
@@ -115,7 +119,7 @@ struct Pending {
     change: Change,
     /// The write has returned, so a sync that starts now covers it.
     returned: bool,
-    /// Written through (O_DSYNC) or synced, but something older is not.
+    /// Written with O_DSYNC or synced, but queued behind an older change that is not durable.
     durable: bool,
 }
 
@@ -202,7 +206,7 @@ impl State {
         self.inodes.get_mut(&id).expect("open files keep their inode")
     }
 
-    /// Makes a change visible to readers, not yet durable; answers with its id.
+    /// Makes a change visible to readers, but not durable. Returns its id.
     fn change(&mut self, id: InodeId, change: Change, returned: bool) -> u64 {
         self.next_change += 1;
         let change_id = self.next_change;
@@ -245,7 +249,7 @@ impl State {
 }
 
 impl SimDisk {
-    /// An empty disk whose chances are drawn from `seed`.
+    /// Creates an empty disk whose random decisions derive from `seed`.
     pub fn new(seed: u64) -> Self {
         Self::with_state(State {
             seed,
@@ -275,13 +279,14 @@ impl SimDisk {
         Self { state: Rc::new(RefCell::new(state)), pool: BufferPool::new(16 << 20) }
     }
 
-    /// How many mutating operations (writes, syncs, changes of names and lengths) the disk has seen.
+    /// The number of mutating operations so far: writes, syncs, and changes of directory entries and file
+    /// lengths.
     pub fn operations(&self) -> u64 {
         self.state.borrow().operations
     }
 
-    /// Stops the disk when the `operation`-th mutating operation (counted from 1) begins: it happens in part or not at all, and it
-    /// and everything after it fails.
+    /// Stops the disk when the `operation`-th mutating operation (counted from 1) starts. That operation may
+    /// take partial effect. It fails, as do all later ones.
     pub fn crash_at(&self, operation: u64) {
         self.state.borrow_mut().crash_at = Some(operation);
     }
@@ -291,13 +296,14 @@ impl SimDisk {
         self.state.borrow().stopped
     }
 
-    /// The disk after a power failure at this moment. Handles of the old disk fail from now on.
+    /// Returns the disk as it would be after a power failure now. All further operations on the old disk
+    /// fail.
     pub fn crash(&self, survival: Survival, seed: u64) -> SimDisk {
         self.state.borrow_mut().stopped = true;
         self.after_power_loss(survival, seed)
     }
 
-    /// What a power loss at this moment would leave. This disk keeps working.
+    /// Like `crash`, but this disk keeps working.
     pub fn after_power_loss(&self, survival: Survival, seed: u64) -> SimDisk {
         let old = &*self.state.borrow();
         let mut chance = State { seed, ..Self::new(seed).take_state() };
@@ -341,7 +347,7 @@ impl SimDisk {
     }
 
     fn take_state(self) -> State {
-        Rc::into_inner(self.state).expect("a disk that nobody else knows").into_inner()
+        Rc::into_inner(self.state).expect("the disk has no clones").into_inner()
     }
 
     /// After `successes` more operations of this kind, all of them fail with EIO.
@@ -349,57 +355,62 @@ impl SimDisk {
         self.state.borrow_mut().failing.push((op, successes, libc::EIO));
     }
 
-    /// The same with ENOSPC, as on a file system that finds its blocks late.
+    /// Like `fail_after`, but with ENOSPC, as on a file system with delayed allocation.
     pub fn fill_up_after(&self, op: SimOp, successes: u64) {
         self.state.borrow_mut().failing.push((op, successes, libc::ENOSPC));
     }
 
-    /// From now on syncs (and O_DSYNC writes) return success and make nothing durable: for tests of the tests.
+    /// Makes syncs and O_DSYNC writes succeed without making anything durable, to verify that tests detect
+    /// data loss.
     pub fn lie_about_syncs(&self) {
         self.state.borrow_mut().lying_sync = true;
     }
 
-    /// From now on no file can grow by [`DiskFile::preallocate`](super::DiskFile::preallocate) or [`DiskFile::truncate`](super::DiskFile::truncate), and no
-    /// directory can get a longer name (ENOSPC).
+    /// Simulates a full disk: growing a file with [`DiskFile::preallocate`](super::DiskFile::preallocate) or
+    /// [`DiskFile::truncate`](super::DiskFile::truncate), and renaming a directory to a longer name, fail
+    /// with ENOSPC.
     pub fn fill_up(&self) {
         self.state.borrow_mut().is_full = true;
     }
 
-    /// The same, and writes to files with this extension fail, too, wherever they go: as on a file system that copies on write.
+    /// Like `fill_up`, and all writes to files with this extension fail too, even overwrites, as on a
+    /// copy-on-write file system.
     pub fn fill_up_for_writes(&self, extension: &'static str) {
         self.fill_up();
         self.state.borrow_mut().copied_on_write = Some(extension);
     }
 
-    /// Files can grow and be written again.
+    /// Clears all injected ENOSPC errors.
     pub fn make_room(&self) {
         let mut state = self.state.borrow_mut();
         (state.is_full, state.copied_on_write) = (false, None);
         state.failing.retain(|(_, _, code)| *code != libc::ENOSPC);
     }
 
-    /// From now on every operation waits for the future that `pace` gives for its kind: for who has a clock. A crash forgets it.
+    /// Makes every operation wait for the future that `latency` returns, for tests with a clock. The setting
+    /// does not survive a crash.
     pub fn set_pace(&self, pace: impl Fn(SimOp) -> LocalBoxFuture<'static, ()> + 'static) {
         self.state.borrow_mut().pace = Some(Rc::new(pace));
     }
 
-    /// Sets what [`Disk::free_space`](super::Disk::free_space) reports.
+    /// Sets the value that [`Disk::free_space`](super::Disk::free_space) reports.
     pub fn set_free_space(&self, bytes: u64) {
         self.state.borrow_mut().free_space = bytes;
     }
 
-    /// From now on the free space is `bytes` less the lengths of all files. Writes beyond it still succeed.
+    /// Reports the free space as `bytes` minus the lengths of all files. Writes beyond the capacity still
+    /// succeed.
     pub fn set_capacity(&self, bytes: u64) {
         let state = &mut *self.state.borrow_mut();
         (state.free_space, state.counts_files) = (bytes, true);
     }
 
-    /// Sets the clock by which files are modified. It stands still until the next call. Milliseconds since the epoch.
+    /// Sets the clock for modification times, in ms since the epoch. It does not advance between calls.
     pub fn set_time(&self, now_ms: i64) {
         self.state.borrow_mut().now_ms = now_ms;
     }
 
-    /// Gives a file a second name, durably, as `cp -l` does. The directory need not exist.
+    /// Creates a durable hard link, like `cp -l`. The target directory need not exist.
     pub fn link(&self, path: &Path, second: &Path) {
         let state = &mut *self.state.borrow_mut();
         let id = state.lookup(path).expect("a file to link");
@@ -408,7 +419,7 @@ impl SimDisk {
         state.durable_names.insert(second.to_owned(), id);
     }
 
-    /// Flips bits of the byte at `pos` of a file, also in what is durable.
+    /// Flips bits of the byte at `pos` of a file, in both its current and its durable content.
     pub fn corrupt(&self, path: &Path, pos: u64, xor: u8) {
         let state = &mut *self.state.borrow_mut();
         let id = state.lookup(path).expect("a file to corrupt");
@@ -432,7 +443,7 @@ impl SimDisk {
         self.state.borrow().names.keys().cloned().collect()
     }
 
-    /// Lets other tasks run, a seeded number of times, or for as long as the pace says.
+    /// Waits for the configured latency, or else yields a random number of times.
     async fn delay(&self, op: SimOp) {
         let pace = self.state.borrow().pace.clone();
         if let Some(pace) = pace {
@@ -450,7 +461,7 @@ impl SimDisk {
         .await;
     }
 
-    /// One operation on names: counted, delayed, and then carried out at once.
+    /// Runs a metadata operation: delays it, counts it, injects faults, and applies it atomically.
     async fn meta<R>(
         &self,
         op: impl Into<DiskOperation>,

@@ -1,7 +1,8 @@
-//! The active controller learns the security settings of other nodes.
+//! Discovery of other nodes' security settings by the active controller.
 //!
-//! It asks each broker once per registration and records the result ([`broker_config::authorizer`]). It asks, instead of being told, because brokers of older releases
-//! announce nothing, but do answer DescribeAcls and DescribeConfigs on the links between nodes.
+//! The controller queries each broker once per registration and records the result
+//! ([`broker_config::authorizer`]). It pulls the settings because brokers of older releases announce nothing,
+//! but do serve DescribeAcls and DescribeConfigs on the links between nodes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -34,7 +35,7 @@ const LOGGER: &str = "broker::security::authorize::discovery";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
-/// A controller of an older release never asks for a broker's bootstrap users.
+/// Bounds the wait for bootstrap users, which a controller of an older release never requests.
 const FIRST_USERS_TIMEOUT: Duration = Duration::from_secs(10);
 const DESCRIBE_ACLS_VERSION: i16 = 3;
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -43,7 +44,7 @@ const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 /// Matches every value in an ACL filter.
 const ANY: i8 = 1;
 
-/// What a node tells the active controller.
+/// The security settings that a node reports to the active controller.
 #[derive(Serialize, Deserialize)]
 pub struct NodeSecurity {
     authorizer: AuthorizerSettings,
@@ -52,7 +53,6 @@ pub struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    /// Of this node.
     pub fn of(info: &BrokerInfo, image: &MetadataImage) -> NodeSecurity {
         let users = info.first_users.iter().filter(|_| image.security().credentials.is_empty());
         NodeSecurity {
@@ -85,7 +85,8 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// The rules for a request that another node has forwarded: that node's, so that the result is the same under every active controller. Runs on shard 0.
+/// Returns the authorizer rules for a forwarded request. They are the sender's, so that the result does not
+/// depend on which controller is active. Runs on shard 0.
 pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rules> {
     let recorded = RecordedSettings::current(&shard.image(), sender);
     let settings = match recorded {
@@ -103,7 +104,8 @@ pub async fn rules_of_sender(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rule
         .or_else(|| if is_broker { None } else { settings.controller_rules(&image) })
 }
 
-/// Waits until the cluster has users, if this broker brings the first ones: a broker that is ready accepts their logins. Runs on shard 0.
+/// If this broker has bootstrap users, waits until the cluster has users, so that they can log in once the
+/// broker is ready. Runs on shard 0.
 pub async fn wait_for_first_users(shard: &Shard) {
     let is_pending = |image: &MetadataImage| {
         // The active controller creates the users before it records the broker's settings.
@@ -131,7 +133,7 @@ fn unrecorded(image: &MetadataImage) -> Vec<(BrokerId, i64)> {
 }
 
 fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
-    // Below level 1 there are no ACLs, and brokers may be too old to be asked.
+    // Below level 1 there are no ACLs, and brokers may be too old to be queried.
     let has_security = image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0);
     (has_security || !is_plaintext_only(broker) || RecordedSettings::read(image, broker.id).is_some())
         && RecordedSettings::current(image, broker.id).is_none()
@@ -224,7 +226,7 @@ async fn call<'q, Q: Request<'q>, R>(
     Ok(read(response))
 }
 
-/// Another node's security settings; none if its release does not know the request.
+/// Requests another node's security settings. Returns `None` if its release does not support the request.
 async fn security_of(shard: &Rc<Shard>, node: BrokerId) -> Result<Option<NodeSecurity>, String> {
     let Ok(answer) = peers::ask(shard, node, peers::SECURITY, &[]).await? else { return Ok(None) };
     serde_json::from_slice(&answer).map(Some).map_err(|error| error.to_string())

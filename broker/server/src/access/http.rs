@@ -1,4 +1,5 @@
-//! Authenticates HTTP clients as the users of a Kafka listener, and gives HTTP threads what they need to authorize them.
+//! Authenticates HTTP clients as the users of a Kafka listener, and provides the HTTP threads with the policy
+//! for authorizing them.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use super::login;
 use crate::security::{Authority, Session};
 use crate::shard::Shard;
 
-/// The security settings at one moment.
+/// A snapshot of the security settings.
 pub struct Policy {
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityImage>,
@@ -29,11 +30,11 @@ pub struct Policy {
     pub requires_login: bool,
     /// Whether clients must have a certificate.
     pub requires_certificate: bool,
-    /// Whether the listener has a mechanism with passwords.
+    /// Whether the listener offers SCRAM or PLAIN.
     pub accepts_passwords: bool,
-    /// Whether it has OAUTHBEARER.
+    /// Whether the listener offers OAUTHBEARER.
     pub accepts_tokens: bool,
-    /// Whether those may cross the network without TLS.
+    /// Whether passwords and tokens may be sent without TLS.
     pub allows_cleartext: bool,
     listener: Arc<str>,
     /// This node's `super.users`, for when ACLs are not enforced.
@@ -51,7 +52,6 @@ fn has_mechanism(shard: &Shard, prefix: &str) -> bool {
 }
 
 impl Policy {
-    /// As a shard knows it.
     pub fn of(shard: &Shard) -> Policy {
         let (live, protocol) = (shard.live(), listener(shard).protocol);
         let own = &live.listeners[shard.http.listener];
@@ -88,7 +88,7 @@ impl Policy {
     }
 }
 
-/// What an HTTP client presents.
+/// The credential that an HTTP client presents.
 pub enum Proof {
     /// A user name and a password.
     Password(String, String),
@@ -98,25 +98,25 @@ pub enum Proof {
     Certificate(Arc<[u8]>),
 }
 
-/// A principal, and when its proof expires in ms since the epoch.
+/// A principal and the expiry time of its credential, in ms since the epoch.
 type Proved = (Principal, Option<i64>);
 
 /// A successful login.
 pub struct Verified {
-    /// The user.
     pub principal: Principal,
-    /// When the proof expires, in ms since the epoch.
+    /// The expiry time of the credential, in ms since the epoch.
     pub expires_ms: Option<i64>,
-    /// Has the credentials that the proof matched.
+    /// The policy at login, including the stored credentials that matched.
     pub policy: Arc<Policy>,
 }
 
-/// Whether a certificate in DER has expired. TLS does not check that for an open connection or a resumed session.
+/// Whether a certificate in DER has expired. TLS does not check that for an open connection or a resumed
+/// session.
 pub fn has_expired(certificate: &[u8]) -> bool {
     ends_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000)
 }
 
-/// Checks a proof, and writes the outcome to the audit log.
+/// Verifies a credential, and writes the outcome to the audit log.
 pub fn authenticate(
     shard: &Rc<Shard>,
     proof: Proof,

@@ -1,9 +1,10 @@
-//! Runs the steps of a Kerberos login on a background thread, because they read the keytab and write the replay cache.
+//! Runs the steps of a Kerberos login on a background thread, because they read the keytab and write the
+//! replay cache.
 
 use broker_runtime::Background;
 use kafka_kerberos::{ServerExchange, Step};
 
-/// The exchange is put back only if it continues.
+/// Processes one client message. `exchange` is left as `None` unless the result is another challenge.
 pub(crate) async fn step(
     background: &Background,
     exchange: &mut Option<Box<ServerExchange>>,

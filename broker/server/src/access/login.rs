@@ -1,11 +1,12 @@
-//! How a connection comes to its session: at once where nobody needs to say who he is, else by SASL.
+//! Authentication of client connections. A listener without SASL establishes the session immediately; the
+//! others run a SASL exchange.
 //!
 //! ```text
-//! ApiVersions ─► SaslHandshake ─► SaslAuthenticate … ─► everything else ─► SaslHandshake (once more, KIP-368) ─► …
+//! ApiVersions ─► SaslHandshake ─► SaslAuthenticate … ─► other requests ─► SaslHandshake (KIP-368) ─► …
 //! ```
 //!
-//! Until then a client may send these three only, one at a time, in small frames. After a failure it hears the same whatever was wrong, a little later, and is
-//! disconnected.
+//! An unauthenticated client may send only these three requests, one at a time and in small frames. After a
+//! failure it gets a delayed error that does not reveal the cause, and is disconnected.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -35,10 +36,10 @@ use crate::security::Session;
 use crate::security::login::{Exchange, Method, TokenInUse};
 use crate::shard::Shard;
 
-/// The users that a cluster without any gets.
+/// Returns the users to create in a cluster that has none.
 ///
 /// # Errors
-/// What is wrong with `bootstrap_users_file`.
+/// `bootstrap_users_file` is unreadable or malformed.
 pub fn first_users(config: &Config) -> Result<Vec<UserLine>, String> {
     let Some(file) = &config.bootstrap_users_file else {
         let users = config.bootstrap_users.0.iter();
@@ -69,32 +70,31 @@ pub(super) fn is_too_long(principal: &Principal) -> bool {
     principal.names().map(str::len).sum::<usize>() > NAMES_BYTES_MAX
 }
 
-/// Who has proved who he is, and how.
+/// The result of a successful SASL exchange.
 struct Proved {
     principal: Principal,
     mechanism: &'static str,
-    /// When what he has proved it by ends, in milliseconds since the epoch.
+    /// The expiry time of the credential, in ms since the epoch.
     ends_ms: Option<i64>,
-    /// Whether that was a delegation token.
     by_token: bool,
 }
 
-/// What a client is told that has been let in, or has to go on.
+/// The server's reply in a SASL exchange: a challenge, or the final message on success.
 #[derive(Debug)]
 pub struct Answer {
     /// The mechanism's message.
     pub message: Vec<u8>,
-    /// How long the session lasts; 0: for ever.
+    /// The session lifetime; 0 means unlimited.
     pub lifetime_ms: i64,
 }
 
-/// What a client hears that is not let in.
+/// The error message for every failed authentication.
 pub const REFUSAL: &str = "Authentication failed: invalid credentials";
 
-/// What stands in the log for a mechanism where a client says who it is by its certificate.
+/// The mechanism name that is logged for mutual TLS.
 pub const CERTIFICATE: &str = "certificate";
 
-/// Counts a client that is not let in, and tells it in the log.
+/// Counts a failed authentication and writes it to the audit log.
 pub fn note_refusal(shard: &Shard, connection: &Connection, mechanism: &str, reason: &str) {
     let client_address = connection.peer.ip().to_canonical();
     let listener = &listener(shard, connection).name;
@@ -102,7 +102,8 @@ pub fn note_refusal(shard: &Shard, connection: &Connection, mechanism: &str, rea
     shard.metrics.failed_logins.increment();
 }
 
-/// The session of a connection; `None` if its client has to say first who it is.
+/// Returns the session of a connection, or `None` if it is unauthenticated. Without SASL, the first call
+/// creates the session.
 pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     let mut login = connection.login.borrow_mut();
     if let Some(session) = &login.session {
@@ -123,13 +124,15 @@ pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     Some(session)
 }
 
-/// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only one of them.
+/// Maps each spelling of a subject, because rules written for Kafka or for an earlier release may match only
+/// one of them.
 pub(super) fn principal_of(subject: &Subject, mapping: &SubjectMapping) -> Option<Principal> {
     let names = subject.spellings().map(|spelling| mapping.name(spelling).filter(|name| !name.is_empty()));
     Principal::user_with_aliases(names.iter().flatten().map(String::as_str))
 }
 
-/// Why a connection has no session although its client goes on as if it had one. A certificate that stands for nobody is told in the log and counted.
+/// Explains why a connection that sent an ordinary request has no session. A certificate that maps to no
+/// valid principal is recorded as a failed authentication.
 pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
     match &connection.login.borrow().subject {
         Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
@@ -144,7 +147,7 @@ pub fn why_unknown(shard: &Shard, connection: &Connection) -> String {
     }
 }
 
-/// Who is not known yet: for the requests that come before.
+/// An anonymous session for the requests that precede authentication.
 pub fn stranger(shard: &Shard, connection: &Connection) -> Arc<Session> {
     Arc::new(session_of(listener(shard, connection), connection, Principal::anonymous()))
 }
@@ -164,16 +167,17 @@ fn listener<'s>(shard: &'s Shard, connection: &Connection) -> &'s ClientListener
     shard.broker.listener(connection.listener)
 }
 
-/// The mechanisms that a connection's listener offers. A password or token in the clear is one for everybody on the way.
+/// The SASL mechanisms that a connection's listener offers. They depend on its protocol, because passwords
+/// and tokens sent without TLS can be intercepted.
 pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
     shard.live().listeners[usize::from(connection.listener.0)]
         .offered_mechanisms(listener(shard, connection).protocol)
 }
 
-/// Begins a login.
+/// Starts a SASL exchange.
 ///
 /// # Errors
-/// What the client is told; the connection ends.
+/// The error code to send before closing the connection.
 pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bool) -> Result<(), ErrorCode> {
     let is_again = connection.login.borrow().session.is_some();
     if !listener(shard, connection).protocol.has_sasl() || (is_again && is_raw) {
@@ -205,15 +209,16 @@ pub(crate) fn is_of_deleted_user(shard: &Shard, connection: &Connection) -> bool
     is_scram_user && shard.image().security().credentials.of(session.principal.name()).next().is_none()
 }
 
-/// Whether the next frame is a message of the mechanism alone.
+/// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
 pub fn awaits_raw_message(connection: &Connection) -> bool {
     connection.login.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
 }
 
-/// Takes the next message of a login.
+/// Processes the next client message of a SASL exchange.
 ///
 /// # Errors
-/// The client is not let in: tell it [`REFUSAL`] and disconnect it. It has been waited for as long as the settings say.
+/// Authentication failed: the caller must send [`AUTH_FAILED_MESSAGE`] and disconnect.
+/// `connection.failed.authentication.delay.ms` has already been applied.
 pub async fn step(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
@@ -277,13 +282,14 @@ pub async fn step(
         Err(problem) => problem,
     };
     note_refusal(shard, connection, mechanism, &refused);
-    // Who guesses waits.
+    // Slows down password guessing.
     runtime::sleep(Duration::from_millis(shard.config().connection_failed_authentication_delay_ms.into()))
         .await;
     Err(ErrorCode::SASL_AUTHENTICATION_FAILED)
 }
 
-/// Gives the connection its session; how long it lasts. It ends with the token that it came by.
+/// Sets the connection's session and returns its lifetime in ms, or 0 if unlimited. A session never outlives
+/// the token that authenticated it.
 fn let_in(shard: &Shard, connection: &Connection, proved: Proved) -> Result<i64, String> {
     let Proved { principal, mechanism, ends_ms, by_token } = proved;
     if is_too_long(&principal) {
@@ -347,7 +353,7 @@ pub(super) async fn plain_login(
     }
 }
 
-/// A signature takes long enough to be checked beside the shards.
+/// Validates an OAUTHBEARER token on a background thread, because signature checks are too slow for a shard.
 pub(super) fn bearer_login(
     shard: &Shard,
     message: &[u8],
@@ -372,7 +378,8 @@ pub(super) fn bearer_login(
     async move { begun?.await }
 }
 
-/// The delegation token that a client logs in with, if it does and the token is good.
+/// Looks up the delegation token named in a SCRAM client-first message. Returns `None` for an ordinary login,
+/// or an unknown or expired token.
 fn named_token(
     shard: &Shard,
     mechanism: &'static str,
@@ -398,8 +405,8 @@ fn named_token(
     async move { Some(begun?.await) }
 }
 
-/// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone node has no
-/// cluster secret and uses the random id of its data directory.
+/// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone
+/// node has no cluster secret and uses the random id of its data directory.
 async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     if let Some(cluster) = &shard.broker.cluster {
         return cluster.secret.proof("scram decoy", &[]).to_vec();
@@ -408,7 +415,8 @@ async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     shard.mesh.call(CONTROLLER_SHARD, directory_id).await.as_bytes().to_vec()
 }
 
-/// The users of the metadata, as an exchange asks for them, and the token that the client has named.
+/// The credentials for a SCRAM exchange: the users in the metadata, and the delegation token that the client
+/// named.
 struct Users<'a> {
     image: &'a SecurityImage,
     token: Option<&'a TokenInUse>,

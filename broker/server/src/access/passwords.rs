@@ -1,7 +1,8 @@
 //! Checks a cleartext password, from PLAIN or HTTP Basic, against a user's SCRAM credentials.
 //!
-//! A user has a credential for each SCRAM mechanism, and each can be changed or deleted by itself. A password is valid if SCRAM would accept it, so
-//! the credential of a disabled mechanism, which nobody maintains, grants nothing.
+//! A user has a credential for each SCRAM mechanism, and each can be changed or deleted independently. A
+//! password is valid if SCRAM would accept it, so the possibly outdated credential of a disabled mechanism
+//! grants nothing.
 
 use coord::security::ScramCredential;
 use coord::security::decoy::Decoy;
@@ -33,7 +34,8 @@ fn credentials_of(shard: &Shard, user: &str, mechanisms: &[Mechanism]) -> Vec<(M
         .collect()
 }
 
-/// Whether the password is valid on a listener at the moment when this returns. Hashing takes milliseconds, so it runs on a background thread.
+/// Whether the password is valid on a listener at the moment when this returns. Hashing takes milliseconds,
+/// so it runs on a background thread.
 pub(super) async fn is_valid(
     shard: &Shard,
     listener: usize,
@@ -42,7 +44,7 @@ pub(super) async fn is_valid(
     decoy_key: &[u8],
 ) -> bool {
     let enabled = enabled_mechanisms(shard, listener);
-    // Without SCRAM, nothing tells which of two different credentials is outdated.
+    // With SCRAM disabled, there is no way to determine which of two different credentials is outdated.
     let must_match_all = enabled.is_empty();
     let mechanisms = if must_match_all { Mechanism::ALL.to_vec() } else { enabled };
     loop {
@@ -67,7 +69,7 @@ pub(super) async fn is_valid(
             }
         });
         let is_match = check.await;
-        // The check may have waited behind many others.
+        // The credentials may have changed while the check was queued.
         if credentials == credentials_of(shard, user, &mechanisms) {
             return is_match;
         }

@@ -17,10 +17,10 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::security::tls";
 
-/// How often the files are looked at.
+/// How often the files are polled for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The files as they were last read, whether or not they were valid.
+/// Fingerprints of the files as they were last read, whether or not they were valid.
 struct Watched {
     listeners: Vec<(ListenerId, Listener, Fingerprint)>,
     /// None before the first check.
@@ -28,7 +28,8 @@ struct Watched {
 }
 
 impl Watched {
-    /// Reloads what has changed. Each listener is independent, so that one's invalid file does not delay another's CRL.
+    /// Reloads the changed files. Listeners are independent, so that an invalid file of one does not delay
+    /// the CRL of another.
     fn reload(
         &mut self,
         info: &BrokerInfo,
@@ -53,8 +54,8 @@ impl Watched {
     }
 }
 
-/// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` is what [`load`] gave
-/// each listener at startup. Runs on shard 0.
+/// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` holds
+/// the result of [`load`] for each listener at startup. Runs on shard 0.
 pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>) {
     let listeners = all_listeners(shard.config()).into_iter().zip(loaded).zip(0..);
     let listeners =
@@ -67,7 +68,7 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
         runtime::sleep(CHECK_INTERVAL).await;
         let (info, keys) = (Arc::clone(&shard.broker), Arc::clone(&shard.token_keys));
         let (reloaded, errors);
-        // Disks block.
+        // Reading the files would block the shard.
         ((reloaded, errors), watched) =
             shard.background.run(move || (watched.reload(&info, &keys), watched)).await;
         for error in errors {
@@ -81,10 +82,10 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
     }
 }
 
-/// Gives all shards the listeners' new configurations.
+/// Installs the listeners' new TLS configurations on all shards.
 async fn install(shard: &Rc<Shard>, reloaded: Arc<[(ListenerId, ListenerTls)]>) {
     let install = move |shard: &Rc<Shard>| {
-        let net = shard.net.get().expect("opened before clients are let in");
+        let net = shard.net.get().expect("opened before clients are accepted");
         for (listener, tls) in reloaded.iter() {
             net.set_tls(*listener, tls.clone());
             if usize::from(listener.0) == shard.http.listener {

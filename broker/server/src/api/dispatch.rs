@@ -22,9 +22,11 @@ use crate::net::{Connection, DispatchOutcome};
 use crate::security::Session;
 use crate::shard::Shard;
 
-/// Answers one request: `frame` is the request without the length in front. The returned future is polled once before the next request
-/// of the connection is looked at, so what must happen in order belongs before its first wait. It may be dropped at any wait, when the client goes
-/// away: what must be finished regardless belongs into a task of its own.
+/// Handles one request. `frame` excludes the length prefix.
+///
+/// The returned future is polled once before the connection's next request is dispatched, so order-sensitive
+/// work must precede its first `await`. It may be dropped at any `await` if the client disconnects, so work
+/// that must complete needs its own task.
 pub fn dispatch(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
@@ -35,7 +37,8 @@ pub fn dispatch(
     })
 }
 
-/// Finds the handler. As in Kafka, whatever has none costs the client its connection, except ApiVersions in a version from the future.
+/// Finds the handler. As in Kafka, an unsupported API or version closes the connection, except for an unknown
+/// version of ApiVersions.
 fn route(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
@@ -61,7 +64,7 @@ fn route(
         return Err(Refusal::new(format!("version {version} of {} is not supported", served.key.name())));
     }
     let session = session(shard, connection, served)?;
-    // As in Kafka, a login is never throttled: its responses have no field to say so.
+    // As in Kafka, SASL requests are never throttled: their responses have no throttle time.
     let throttle_time_ms = match served.key {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
         _ => {
@@ -75,8 +78,8 @@ fn route(
     Ok(carry_out(call))
 }
 
-/// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured. It denies changes from other hosts, because a
-/// password set now would be valid then.
+/// Until the first broker registers, a controller-only node cannot know whether the cluster will be secured.
+/// It denies changes from other hosts, because a password set now would remain valid in the secured cluster.
 fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSource {
     if served.answered_by == AnsweredBy::Broker || served.only_describes() {
         return RulesSource::Local;
@@ -95,7 +98,7 @@ fn rules_for(shard: &Shard, connection: &Connection, served: &Served) -> RulesSo
     }
 }
 
-/// Has the request answered: by its handler here, or by the active controller.
+/// Runs the request's handler, or forwards the request to the active controller.
 pub(super) fn carry_out(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
     let served = call.served;
     if call.shard.broker.cluster.is_some() && forward::is_for_controller(served, &call) {
@@ -104,10 +107,11 @@ pub(super) fn carry_out(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> 
     (served.handler)(call)
 }
 
-/// The requests by which clients say who they are.
+/// The requests that are allowed before authentication.
 const LOGIN_REQUESTS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
-/// Who sends the request.
+/// Returns the session for a request. Fails if the connection is unauthenticated or its session has expired,
+/// except for login requests.
 fn session(shard: &Shard, connection: &Connection, served: &Served) -> Result<Arc<Session>, Refusal> {
     let is_login = LOGIN_REQUESTS.contains(&served.key);
     let name = served.key.name();
@@ -126,12 +130,12 @@ fn session(shard: &Shard, connection: &Connection, served: &Served) -> Result<Ar
     }
 }
 
-/// Answers a request that another broker passes on, or this one to itself, because it is for the active controller: this node. None if it cannot be
-/// answered.
+/// Handles a request that a broker, possibly this one, has forwarded to this node as the active controller.
+/// Returns `None` if the request is invalid, is not for the controller, or produces no response.
 pub async fn answer_for(shard: &Rc<Shard>, received_by: BrokerId, frame: Bytes) -> Option<Few<Bytes>> {
     let (session, frame) = match Session::split_off(&frame) {
         Some(of_client) => of_client,
-        // A client whose session cannot be read must not pass for a node.
+        // A malformed client session must not be mistaken for a node's own request.
         None if frame.ends_with(b"SESS") => return None,
         None => (Session::of_node(), frame),
     };

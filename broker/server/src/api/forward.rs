@@ -1,8 +1,9 @@
-//! Requests that change the cluster, or ask what only the active controller knows: whichever broker a client sends them to, the active controller answers, and
-//! the broker passes the answer on when all its shards know what it is about.
+//! Forwarding of requests that change the cluster or need the active controller's state. Any broker accepts
+//! them, and relays the controller's response once all its own shards have applied the change.
 //!
-//! A request is authorized twice: here, before it is forwarded, and on the controller, whose ACLs are never stale. What this node denies is not forwarded,
-//! because a controller of an older release may have no authorizer.
+//! A request is authorized twice: here, before it is forwarded, and on the controller, whose ACLs are never
+//! stale. Anything that this node denies is not forwarded, because a controller of an older release may have
+//! no authorizer.
 
 use broker_engine::controller::control::{PATIENCE, ask};
 use broker_transport::net::LENGTH_BYTES;
@@ -23,9 +24,9 @@ use crate::net::DispatchOutcome;
 
 const LOGGER: &str = "broker::api::forward";
 
-/// Whether the active controller answers this request.
+/// Whether the active controller handles this request.
 pub fn is_for_controller(served: &Served, call: &Call) -> bool {
-    // Each broker answers for the levels of its own loggers.
+    // Each broker manages its own log levels.
     served.answered_by == AnsweredBy::ActiveController
         && !(served.key == ApiKey::IncrementalAlterConfigs && is_about_loggers(call))
 }
@@ -38,7 +39,8 @@ fn is_about_loggers(call: &Call) -> bool {
     })
 }
 
-/// Has the active controller answer. If the request is denied as a whole, or no controller is found, its handler builds the error response here.
+/// Forwards the request to the active controller. If the request is denied as a whole, or no controller is
+/// reachable, the local handler builds the error response.
 pub async fn handle(call: Call) -> DispatchOutcome {
     match authorize_and_forward(&call).await {
         Ok(Some(outcome)) => outcome,
@@ -47,7 +49,7 @@ pub async fn handle(call: Call) -> DispatchOutcome {
     }
 }
 
-/// The controller's response; none if the request did not get there.
+/// The controller's response, or `None` if the request was not delivered.
 type Forwarded = Result<Option<DispatchOutcome>, Refusal>;
 
 async fn authorize_and_forward(call: &Call) -> Forwarded {
@@ -60,7 +62,8 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
             forward::<messages::$request<'_>>(call, None, |_| {}).await
         }};
     }
-    /// For a request with a result per resource: the denied resources are taken out, and their errors added to the response.
+    /// For a request with a result per resource: removes the denied resources, and adds their errors to the
+    /// response.
     macro_rules! per_resource {
         ($request:ident, $handler:ident) => {{
             let mut request: messages::$request<'_> = call.decode()?;
@@ -123,7 +126,7 @@ async fn authorize_and_forward(call: &Call) -> Forwarded {
     }
 }
 
-/// Whether the client has every permission on the cluster that the request's row names.
+/// Whether the client has every cluster permission that the API table lists for the request.
 fn has_cluster_permissions(call: &Call) -> bool {
     let mut needed = call.served.needs.iter().filter(|right| right.resource_type == ResourceType::Cluster);
     needed.all(|right| call.shows(right.operation, ResourceType::Cluster, CLUSTER_NAME))
@@ -142,7 +145,8 @@ fn may_create_token(call: &Call) -> Result<bool, Refusal> {
     }))
 }
 
-/// Sends the request, or the `changed` one in its version, and has `complete` amend the response. The controller's throttle time applies to the client's connection.
+/// Sends the original request, or `rewritten` in the given version, and lets `complete` amend the response.
+/// The controller's throttle time applies to the client's connection.
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
     changed: Option<(&Q, i16)>,

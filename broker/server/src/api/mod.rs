@@ -1,9 +1,11 @@
-//! Request handlers: one file per request type, grouped by subject. Those of the record path are in [`broker_shard::api`].
+//! Request handlers: one file per request type, grouped by subject. Those of the record path are in
+//! [`broker_shard::api`].
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
 //! - `operator`, `operator_links`: requests from the console, of this node and of others;
-//! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`, `remote`, `telemetry`: the handlers.
+//! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
+//!   `remote`, `telemetry`: the handlers.
 
 mod cluster;
 mod config;

@@ -1,5 +1,5 @@
-//! Requests that come without a connection: those that the console makes for an operator, of this node or through another one. Handlers check and forward as
-//! for any client.
+//! Requests without a client connection, such as those of this or another node's console. They are authorized
+//! and forwarded like any client's.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::net::DispatchOutcome;
 use crate::security::Session;
 use crate::shard::Shard;
 
-/// Answers one request; `frame` is Kafka's request without its length, and the answer has its own.
+/// Handles one request. `frame` excludes the length prefix; the response includes it.
 ///
 /// # Errors
-/// What would cost a client its connection.
+/// Any failure that would close a client's connection.
 pub fn answer<'a>(
     shard: &'a Rc<Shard>,
     session: Session,

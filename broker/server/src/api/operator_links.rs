@@ -17,7 +17,7 @@ use crate::shard::peers::{
 
 const REFUSED: u8 = 1;
 
-/// Answers the requests that come over links of this shard.
+/// Registers the handler for this shard's console links.
 pub fn serve(shard: &Rc<Shard>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.cluster.serve(Purpose::Console, move |link| {
@@ -58,7 +58,8 @@ fn refusal(reason: &str) -> Bytes {
     [&[REFUSED], reason.as_bytes()].concat().into()
 }
 
-/// Has this node answer Kafka's request; the error says why it does not.
+/// Handles a Kafka request on this node. Fails if the request is invalid or the response is too large for a
+/// link.
 pub async fn answer_here(shard: &Rc<Shard>, session: Session, frame: Bytes) -> Result<Vec<Bytes>, String> {
     let answered = operator::answer(shard, session, frame).await.map_err(|refusal| refusal.to_string())?;
     let segments: Vec<Bytes> = answered.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Kafka requests that a node makes for itself, with its own permissions.
+//! Kafka requests that a node issues internally, with its own permissions.
 
 use std::rc::Rc;
 
@@ -18,10 +18,10 @@ const CREATE_TOPICS_TIMEOUT_MS: i32 = 5_000;
 /// Error codes and their messages.
 pub type Outcomes = Vec<(i16, Option<String>)>;
 
-/// Has this broker answer a request of its own, or pass it on to the active controller.
+/// Handles an internal request locally, or forwards it to the active controller.
 ///
 /// # Errors
-/// In words, why there is no answer.
+/// A message that explains why there is no response.
 pub async fn ask<'q, Q: Request<'q>>(
     shard: &Rc<Shard>,
     request: &Q,

@@ -1,7 +1,8 @@
-//! The requests that are served: the one place that says which, in which versions, by which handler, and on which node.
+//! The table of supported APIs: their versions, handlers and required ACLs, and which node handles them.
 //!
-//! `docs/protocol.md` lists the same for people. The highest versions are those of Kafka 4.4, from which clients infer the broker's version, so a row is complete
-//! or absent. The lowest are those of Kafka 3.9: what Kafka 4 removed (KIP-896) is what clients before Kafka 2.1 ask for.
+//! `docs/protocol.md` has the same list for users. The maximum versions are those of Kafka 4.4. Clients infer
+//! the broker's version from them, so an API is supported completely or not at all. The minimum versions are
+//! those of Kafka 3.9, because clients older than Kafka 2.1 use the versions that Kafka 4 removed (KIP-896).
 
 use coord::security::{Operation, ResourceType};
 use protocol::ApiKey;
@@ -19,7 +20,7 @@ macro_rules! handler {
 
 macro_rules! served {
     ($($(#[doc = $doc:literal])+ $key:ident $min:literal..=$max:literal by $subject:ident::$module:ident on $node:ident needs [$($resource:ident $operation:ident),*] $(, $unstable:ident)?;)*) => {
-        /// All rows, sorted by key.
+        /// All supported APIs, sorted by key.
         pub static SERVED: &[Served] = &[$(Served {
             key: ApiKey::$key,
             min_version: $min,
@@ -36,125 +37,126 @@ macro_rules! served {
 }
 
 served! {
-    /// Message sets of old clients up to 2, record batches from 3. With a minimum of 3 librdkafka before 2.11 sends compressed topics uncompressed.
+    /// Legacy message sets up to v2, record batches from v3. If the minimum were 3, librdkafka before 2.11
+    /// would disable compression.
     Produce 0..=13 by record_path::produce on Broker needs [Topic Write, TransactionalId Write];
-    /// Message sets up to 3, sessions from 7, topic ids from 13.
+    /// Legacy message sets up to v3, sessions from v7, topic ids from v13.
     Fetch 0..=18 by record_path::fetch on Broker needs [Topic Read];
-    /// Several offsets in 0, maximum timestamp from 7, local log from 8.
+    /// Several offsets in v0, maximum timestamp from v7, local log start from v8.
     ListOffsets 0..=11 by record_path::list_offsets on Broker needs [Topic Describe];
-    /// Auto-creation, topic ids and names; 13 brings the top-level error.
+    /// Auto-creates topics. Top-level error from v13.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
-    /// Topic ids from 10.
+    /// Topic ids from v10.
     OffsetCommit 0..=10 by record_path::offset_commit on Broker needs [Group Read, Topic Read];
-    /// Several groups from 8.
+    /// Several groups from v8.
     OffsetFetch 0..=10 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
-    /// Several keys from 4. librdkafka takes version 0 as the sign that a broker knows LZ4.
+    /// Several keys from v4. librdkafka infers LZ4 support from the presence of v0.
     FindCoordinator 0..=6 by coordinators::find_coordinator on Broker needs [Group Describe, TransactionalId Describe, Cluster ClusterAction];
-    /// Static members from 5.
+    /// Static members from v5.
     JoinGroup 0..=9 by groups::join_group on Broker needs [Group Read];
-    /// Of classic groups.
+    /// Classic group protocol.
     Heartbeat 0..=4 by groups::heartbeat on Broker needs [Group Read];
-    /// Several members from 3.
+    /// Several members from v3.
     LeaveGroup 0..=5 by groups::leave_group on Broker needs [Group Read];
-    /// Of classic groups.
+    /// Classic group protocol.
     SyncGroup 0..=5 by groups::sync_group on Broker needs [Group Read];
-    /// Classic groups.
+    /// Classic groups only.
     DescribeGroups 0..=6 by groups::describe_groups on Broker needs [Group Describe];
     /// Groups of all types.
     ListGroups 0..=5 by groups::list_groups on Broker needs [Cluster Describe, Group Describe];
-    /// With version 0 the messages of the login follow without headers.
+    /// After v0, SASL messages are sent without request headers.
     SaslHandshake 0..=1 by security::sasl_handshake on AnyNode needs [];
-    /// Any version is answered, see the handler.
+    /// Unsupported versions also get a response (KIP-511).
     ApiVersions 0..=5 by cluster::api_versions on AnyNode needs [];
-    /// Error messages from 1, topic ids from 7.
+    /// Error messages from v1, topic ids from v7.
     CreateTopics 0..=7 by topics::create_topics on ActiveController needs [Cluster Create, Topic Create, Topic DescribeConfigs];
-    /// By topic id from 6.
+    /// By topic id from v6.
     DeleteTopics 0..=6 by topics::delete_topics on ActiveController needs [Topic Delete, Topic Describe];
-    /// -1 deletes everything below the high watermark.
+    /// Offset -1 deletes everything below the high watermark.
     DeleteRecords 0..=2 by record_path::delete_records on Broker needs [Topic Delete];
-    /// Idempotent producers. 6 (two-phase commit) is not stable in 4.4.
+    /// Version 6 (two-phase commit) is not stable in Kafka 4.4.
     InitProducerId 0..=5 by transactions::init_producer_id on Broker needs [TransactionalId Write, Cluster IdempotentWrite, Topic Write];
-    /// Consumers find out whether their leader has lost records.
+    /// Lets consumers detect log truncation.
     OffsetForLeaderEpoch 0..=4 by record_path::offset_for_leader_epoch on Broker needs [Topic Describe];
-    /// Clients say which partitions a transaction has; with 4 and later brokers do, for clients whose first batch they get (KIP-890).
+    /// Sent by clients up to v3, and from v4 by brokers on a transaction's first batch (KIP-890).
     AddPartitionsToTxn 0..=5 by record_path::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
-    /// Of clients before KIP-890.
+    /// Used by clients that predate KIP-890.
     AddOffsetsToTxn 0..=4 by transactions::add_offsets_to_txn on Broker needs [TransactionalId Write, Group Read];
-    /// Each transaction has its own epoch from 5 on (KIP-890).
+    /// Each transaction has its own epoch from v5 (KIP-890).
     EndTxn 0..=5 by record_path::end_txn on Broker needs [TransactionalId Write];
-    /// Ends a transaction that hangs.
+    /// Ends a hanging transaction.
     WriteTxnMarkers 0..=2 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
-    /// Members of the group are fenced from 3 on (KIP-447).
+    /// Fences stale group members from v3 (KIP-447).
     TxnOffsetCommit 0..=6 by record_path::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
-    /// Literal names alone in 0, as of the next two.
+    /// Version 0 of the ACL requests has only literal patterns.
     DescribeAcls 0..=3 by security::describe_acls on Broker needs [Cluster Describe];
-    /// One that is there already is a success.
+    /// Adding an existing binding succeeds.
     CreateAcls 0..=3 by security::create_acls on ActiveController needs [Cluster Alter];
-    /// By filters.
+    /// Deletes the bindings that match filters.
     DeleteAcls 0..=3 by security::delete_acls on ActiveController needs [Cluster Alter];
-    /// Of topics, brokers and groups.
+    /// Topics, brokers, groups, loggers and client metrics.
     DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Group DescribeConfigs, Cluster DescribeConfigs];
-    /// Replaces all configs of a resource; newer clients have IncrementalAlterConfigs.
+    /// Replaces all configs of a resource; superseded by IncrementalAlterConfigs.
     AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Topic Write, Group AlterConfigs, Group Read, Cluster AlterConfigs, Cluster Alter];
     /// Moves replicas between the directories of this broker (KIP-113).
     AlterReplicaLogDirs 1..=2 by cluster::alter_replica_log_dirs on Broker needs [Cluster Alter];
-    /// Errors of the whole request from 3, the file system from 4, cordoning from 5.
+    /// Top-level error from v3, total and usable bytes from v4, cordoning from v5.
     DescribeLogDirs 0..=5 by cluster::describe_log_dirs on Broker needs [Cluster Describe];
-    /// Says how long the session lasts from 1 on (KIP-368).
+    /// Session lifetime from v1 (KIP-368).
     SaslAuthenticate 0..=2 by security::sasl_authenticate on AnyNode needs [];
-    /// A topic grows.
+    /// Adds partitions to a topic.
     CreatePartitions 0..=3 by topics::create_partitions on ActiveController needs [Topic Alter];
-    /// For oneself, or from 3 on for others (KIP-373).
+    /// For other owners from v3 (KIP-373).
     CreateDelegationToken 0..=3 by security::create_delegation_token on ActiveController needs [User CreateTokens];
-    /// By the owner and those that he has named.
+    /// Allowed for the token's owner and renewers.
     RenewDelegationToken 0..=2 by security::renew_delegation_token on ActiveController needs [];
-    /// By the same.
+    /// Allowed for the token's owner and renewers.
     ExpireDelegationToken 0..=2 by security::expire_delegation_token on ActiveController needs [];
-    /// Own ones, and those of others.
+    /// Only the tokens of other users require a permission.
     DescribeDelegationToken 0..=3 by security::describe_delegation_token on Broker needs [DelegationToken Describe, User DescribeTokens];
-    /// Groups without members.
+    /// Deletes empty groups.
     DeleteGroups 0..=3 by groups::delete_groups on Broker needs [Group Delete];
-    /// Preferred or unclean.
+    /// Preferred or unclean election.
     ElectLeaders 0..=2 by topics::elect_leaders on ActiveController needs [Cluster Alter];
     /// Changes some configs of a resource.
     IncrementalAlterConfigs 0..=1 by config::incremental_alter_configs on ActiveController needs [Topic AlterConfigs, Topic Write, Group AlterConfigs, Group Read, Cluster AlterConfigs, Cluster Alter];
-    /// The replication factor may change from 1.
+    /// Can forbid changes of the replication factor from v1 (KIP-860).
     AlterPartitionReassignments 0..=1 by topics::alter_partition_reassignments on ActiveController needs [Cluster Alter];
-    /// Those under way.
+    /// Lists the reassignments in progress.
     ListPartitionReassignments 0..=0 by topics::list_partition_reassignments on ActiveController needs [Cluster Describe];
     /// KIP-496.
     OffsetDelete 0..=0 by groups::offset_delete on Broker needs [Group Delete, Topic Read];
-    /// What users, client ids and addresses may have.
+    /// Quotas of users, client ids and IP addresses.
     DescribeClientQuotas 0..=1 by security::describe_client_quotas on Broker needs [Cluster DescribeConfigs];
     /// Sets and removes quotas.
     AlterClientQuotas 0..=1 by security::alter_client_quotas on ActiveController needs [Cluster AlterConfigs];
-    /// Which users there are for SCRAM; never their passwords.
+    /// Lists SCRAM users, without their keys.
     DescribeUserScramCredentials 0..=0 by security::describe_user_scram_credentials on Broker needs [Cluster Describe];
-    /// Passwords come salted.
+    /// Clients send salted passwords.
     AlterUserScramCredentials 0..=0 by security::alter_user_scram_credentials on ActiveController needs [Cluster Alter];
-    /// Voters and learners that keep the metadata log.
+    /// Voters and observers of the metadata log.
     DescribeQuorum 0..=2 by cluster::describe_quorum on ActiveController needs [Cluster Describe];
-    /// All that are named, or none.
+    /// Applies all updates atomically.
     UpdateFeatures 0..=2 by cluster::update_features on ActiveController needs [Cluster Alter];
     /// Admin clients fall back to Metadata without it.
     DescribeCluster 0..=2 by cluster::describe_cluster on AnyNode needs [Cluster Describe];
-    /// Idempotent ones, with their open transactions.
+    /// Idempotent producers and their open transactions.
     DescribeProducers 0..=0 by record_path::describe_producers on Broker needs [Topic Read];
-    /// Forgets a broker that is gone.
+    /// Removes the registration of a decommissioned broker.
     UnregisterBroker 0..=0 by cluster::unregister_broker on ActiveController needs [Cluster Alter];
-    /// What coordinators know of transactional ids.
+    /// The coordinator's state of transactional ids.
     DescribeTransactions 0..=0 by transactions::describe_transactions on Broker needs [TransactionalId Describe, Topic Describe];
-    /// Filters by duration from 1, by pattern from 2.
+    /// Filters by duration from v1, by pattern from v2.
     ListTransactions 0..=2 by transactions::list_transactions on Broker needs [TransactionalId Describe];
-    /// KIP-848. librdkafka wants version 1.
+    /// KIP-848. librdkafka requires v1.
     ConsumerGroupHeartbeat 0..=1 by groups::consumer_group_heartbeat on Broker needs [Group Read, Topic Describe];
-    /// Consumer groups; classic ones have DescribeGroups.
+    /// KIP-848 groups; classic groups use DescribeGroups.
     ConsumerGroupDescribe 0..=1 by groups::consumer_group_describe on Broker needs [Group Describe, Topic Describe];
     /// KIP-714. This and the next are offered only with `client_metrics_enable`.
     GetTelemetrySubscriptions 0..=0 by telemetry::get_telemetry_subscriptions on Broker needs [];
     /// Gauges and sums in OpenTelemetry's format.
     PushTelemetry 0..=0 by telemetry::push_telemetry on Broker needs [];
-    /// Client metrics alone in 0.
+    /// Only client metrics subscriptions in v0.
     ListConfigResources 0..=1 by config::list_config_resources on Broker needs [Cluster DescribeConfigs];
     /// Admin clients fall back to Metadata without it.
     DescribeTopicPartitions 0..=0 by topics::describe_topic_partitions on Broker needs [Topic Describe];
@@ -162,53 +164,53 @@ served! {
     ShareGroupHeartbeat 1..=1 by share::share_group_heartbeat on Broker needs [Group Read, Topic Describe];
     /// Members and their assignments.
     ShareGroupDescribe 1..=1 by share::share_group_describe on Broker needs [Group Describe, Topic Describe];
-    /// Acquire modes and renewals from 2.
+    /// Acquire modes and renewals from v2.
     ShareFetch 1..=2 by record_path::share_fetch on Broker needs [Group Read, Topic Read];
-    /// Renewals from 2.
+    /// Renewals from v2.
     ShareAcknowledge 1..=2 by record_path::share_acknowledge on Broker needs [Group Read, Topic Read];
-    /// A node that follows the metadata log votes from now on.
+    /// Promotes an observer to a voter.
     AddRaftVoter 0..=1 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
-    /// And votes no more.
+    /// Removes a voter.
     RemoveRaftVoter 0..=0 by cluster::remove_raft_voter on ActiveController needs [Cluster Alter];
     /// KIP-1071.
     StreamsGroupHeartbeat 0..=1 by groups::streams_group_heartbeat on Broker needs [Group Read, Topic Describe, Topic Create, Cluster Create];
     /// Members, tasks and topology.
     StreamsGroupDescribe 0..=1 by groups::streams_group_describe on Broker needs [Group Describe, Topic Describe];
-    /// The lag from 1.
+    /// Includes the lag from v1.
     DescribeShareGroupOffsets 0..=1 by share::describe_share_group_offsets on Broker needs [Group Describe, Topic Describe];
-    /// Of a group without members.
+    /// Requires an empty group.
     AlterShareGroupOffsets 0..=0 by share::alter_share_group_offsets on Broker needs [Group Read, Topic Read];
-    /// By topic.
+    /// Deletes the offsets of whole topics.
     DeleteShareGroupOffsets 0..=0 by share::delete_share_group_offsets on Broker needs [Group Delete, Topic Read];
     /// Rejected, as by Kafka without a plugin.
     StreamsGroupTopologyDescriptionUpdate 0..=0 by groups::streams_group_topology_description_update on Broker needs [Group Read];
-    /// Forgets a controller that was removed from the voters.
+    /// Removes the registration of a controller that is no longer a voter.
     UnregisterController 0..=0 by cluster::unregister_controller on ActiveController needs [Cluster Alter];
-    /// Of `brokerctl migrate`; no Kafka broker has it.
+    /// Used by `brokerctl migrate`. This and all following APIs do not exist in Kafka.
     CopyRecords 0..=0 by record_path::copy_records on Broker needs [Cluster ClusterAction];
-    /// Of `brokerctl log` and `cluster`; no Kafka broker has this and the next two.
+    /// Used by `brokerctl log` and `brokerctl cluster`.
     DescribeLogDamage 0..=0 by repair::describe_log_damage on Broker needs [Cluster Describe];
-    /// One segment in each request.
+    /// Verifies one segment per request.
     VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
-    /// On the leader.
+    /// Must be sent to the leader.
     AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];
     /// Fills missing offsets of a tiered log from chunks that it does not list.
     RebuildLog 0..=0 by repair::rebuild_log on Broker needs [Cluster Alter];
-    /// Of tiered storage; no Kafka broker has this and the next seven.
+    /// Lists the restore points in the bucket.
     ListRestorePoints 0..=0 by remote::list_restore_points on Broker needs [Cluster Describe];
-    /// Also reports the progress.
+    /// Starts a restore, or reports its progress.
     RestoreCluster 0..=1 by remote::restore_cluster on ActiveController needs [Cluster Alter];
-    /// Of `brokerctl topic clone`.
+    /// Used by `brokerctl topic clone`.
     CloneTopic 0..=0 by remote::clone_topic on ActiveController needs [Topic Read, Topic DescribeConfigs, Topic Create, Cluster Create, Topic Write];
-    /// The sizes in the bucket.
+    /// The sizes of tiered logs in the bucket.
     DescribeTieredLogs 0..=0 by remote::describe_tiered_logs on Broker needs [Cluster Describe];
     /// Reads the objects of a restore point.
     VerifyRestorePoint 0..=0 by remote::verify_restore_point on Broker needs [Cluster Alter];
-    /// Of `brokerctl topic restore`.
+    /// Used by `brokerctl topic restore`.
     RestoreTopic 0..=0 by remote::restore_topic on ActiveController needs [Cluster Alter];
     /// Reverses a takeover.
     ReclaimBackup 0..=0 by remote::reclaim_backup on ActiveController needs [Cluster Alter];
-    /// The objects that the cluster does not know.
+    /// Lists the objects that the cluster does not reference.
     ListQuarantine 0..=0 by remote::list_quarantine on Broker needs [Cluster Describe];
     /// Reads the log of the schema registry.
     SchemaLog 0..=0 by schemas::schema_log on Broker needs [Cluster Alter];
@@ -216,7 +218,7 @@ served! {
     SchemaRegistry 0..=0 by schemas::schema_registry on Broker needs [Topic Describe, Topic Write, Topic Delete, Topic AlterConfigs, Cluster AlterConfigs];
 }
 
-/// The row of an API key.
+/// Looks up a supported API by key.
 pub fn find(api_key: i16) -> Option<&'static Served> {
     let index = SERVED.binary_search_by(|served| (served.key as i16).cmp(&api_key)).ok()?;
     Some(&SERVED[index])

@@ -1,9 +1,12 @@
-//! Several local clusters behind one ZooKeeper port: `zookeeper.connect=localhost:2181/a` and `localhost:2181/b`.
+//! Several local clusters behind one ZooKeeper port: `zookeeper.connect=localhost:2181/a` and
+//! `localhost:2181/b`.
 //!
-//! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a shared directory: a file whose name is the
-//! port, whose content is the chroot, and which is locked while the broker runs. The holder forwards requests under another cluster's chroot through a
-//! session of their own, one at a time. That session ends with the connection, so clients cannot resume their sessions while there is another cluster.
-//! A `multi` that spans clusters is rejected, because no tree could apply it atomically.
+//! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a
+//! shared directory: a file whose name is the port, whose content is the chroot, and which is locked while
+//! the broker runs. The holder forwards requests under another cluster's chroot through a session of their
+//! own, one at a time. That session ends with the connection, so clients cannot resume their sessions while
+//! there is another cluster. A `multi` that spans clusters is rejected, because no tree could apply it
+//! atomically.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -34,7 +37,7 @@ const LOGGER: &str = "broker::znodes::chroots";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RECEIVE_BYTES: usize = 4 << 10;
-/// More credentials than this are not replayed to other clusters.
+/// Credentials beyond this size are not replayed to other clusters.
 const PREAMBLE_BYTES_MAX: usize = 64 << 10;
 
 /// Registers a private port for as long as the file is open.
@@ -57,10 +60,10 @@ pub(super) struct Router {
     client: Rc<Client>,
 }
 
-/// Takes the responses and events of all clusters.
+/// Receives the responses and events of all clusters.
 struct Client {
     front: Rc<Front>,
-    /// For the outstanding request.
+    /// The mounts to add to the response of the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
 
@@ -72,7 +75,7 @@ impl Client {
 }
 
 impl Router {
-    /// None if no other cluster is running.
+    /// Returns `None` if no other cluster is running.
     pub fn new(
         directory: &Path,
         own_chroot: &str,
@@ -96,13 +99,14 @@ impl Router {
         })
     }
 
-    /// Where the responses of this cluster's own tree must go.
+    /// The sink for the responses of this cluster's own tree.
     pub fn sink(&self) -> Rc<dyn Fn(Delivery)> {
         let client = Rc::clone(&self.client);
         Rc::new(move |delivery| client.take(delivery))
     }
 
-    /// Forwards a request if it is for another cluster, or rejects it if it is for several. False: it is for this cluster.
+    /// Forwards a request for another cluster, or rejects one that spans several. Returns false if it is for
+    /// this cluster.
     pub async fn forward(&mut self, frame: &Bytes) -> io::Result<bool> {
         let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
         let Ok(RequestHeader { xid, kind }) = RequestHeader::read(&mut reader) else { return Ok(false) };
@@ -145,7 +149,7 @@ impl Router {
         self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
     }
 
-    /// The children of `parent` that lead to the chroots of other clusters than its own.
+    /// The children of `parent` that lead to the chroot of a cluster other than the one that owns `parent`.
     fn mounts_below(&self, parent: &str) -> Vec<String> {
         let others = self.ports.iter().filter(|(_, port)| **port != self.owner(parent));
         let steps = others.flat_map(|(chroot, _)| path::upwards(chroot).filter_map(path::split));
@@ -202,7 +206,7 @@ async fn send(stream: &RefCell<TcpStream>, bytes: Bytes) -> io::Result<()> {
     Ok(())
 }
 
-/// Passes on responses and events. Ends the client's connection if the session is lost.
+/// Relays responses and events to the client. Closes its connection if the session is lost.
 async fn pass_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
     let mut buffer = Vec::new();
     let _connect_response = next_frame(&stream, &mut buffer).await;

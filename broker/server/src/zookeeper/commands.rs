@@ -1,4 +1,4 @@
-//! What Kafka's tools change through znodes, as the requests that other clients send for it.
+//! Translates the changes that Kafka's tools make through znodes into Kafka admin requests.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ const LOGGER: &str = "broker::znodes::commands";
 
 const TIMEOUT_MS: i32 = 10_000;
 
-/// Has the cluster do it. Refusals have no text in ZooKeeper's protocol, so the reason is in the log.
+/// Executes a command. ZooKeeper errors carry no message, so the reason for a rejection is logged.
 pub async fn carry_out(shard: &Rc<Shard>, asked: &Asked) -> Result<(), ErrorCode> {
     let (code, reason) = match outcome(shard, asked).await {
         Ok(refused) => match refused.into_iter().find(|(code, _)| *code != 0) {
@@ -196,7 +196,7 @@ async fn outcome(shard: &Rc<Shard>, asked: &Asked) -> Result<Outcomes, String> {
             ask(shard, &request, 2, |response| {
                 let partitions =
                     response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-                // Who leads already is as good as elected.
+                // The preferred replica already leads, which counts as success.
                 let outcome = |code| if code == KafkaError::ELECTION_NOT_NEEDED.0 { 0 } else { code };
                 let partitions = partitions.map(|one| said(outcome(one.error_code), &one.error_message));
                 std::iter::once((response.error_code, None)).chain(partitions).collect()

@@ -1,6 +1,7 @@
-//! One client: its frames go to the tree in the order of receipt, and what the tree says goes to its socket.
+//! A ZooKeeper client connection: forwards requests to the tree in order, and writes responses and events to
+//! the socket.
 //!
-//! A client that does not read what it is told, or that has too much unanswered, is not read.
+//! Reading pauses while the client has too many requests in flight or does not read its responses.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -29,21 +30,20 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::connection";
 
-/// Requests that may be without an answer.
+/// The limit on in-flight requests per connection.
 const UNANSWERED_MAX: usize = 1_000;
-/// Bytes of such requests, beside a single larger one.
+/// The limit on their total size. A single larger request is allowed.
 const UNANSWERED_BYTES_MAX: usize = 8 << 20;
-/// Bytes that may wait for a client that does not take them.
+/// Reading pauses when more than this is queued for sending.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
-/// A client sends its whole connect request, or a four-letter word, and completes a required login within this time.
+/// The time limit for sending the connect request or a four-letter word, and for completing a required login.
 const FIRST_BYTES: Duration = Duration::from_secs(30);
-/// The shard or node that has the tree answers a four-letter word within this time.
+/// The time limit for the tree's host to respond to a four-letter word.
 const WORD_ANSWER: Duration = Duration::from_secs(10);
-/// After the last answer the client has so long to close the connection.
+/// How long to wait after the last response for the client to close the connection.
 const FAREWELL: Duration = Duration::from_secs(2);
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// How a connection ends.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("{0}")]
@@ -58,7 +58,7 @@ enum End {
     Closed,
 }
 
-/// The way from a connection to the tree.
+/// The route from a connection to the tree.
 pub enum Upstream {
     /// A shard of this node.
     Shard(ShardId),
@@ -67,7 +67,8 @@ pub enum Upstream {
 }
 
 impl Upstream {
-    /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is retried.
+    /// Connects to the tree. The metadata names a failed leader until that is fenced, so a failed dial is
+    /// retried.
     pub async fn connect(shard: &Rc<Shard>, timeout: Duration) -> Option<Self> {
         let began = Instant::now();
         let left = || timeout.checked_sub(began.elapsed()).filter(|_| !*shard.is_draining.borrow());
@@ -82,7 +83,7 @@ impl Upstream {
         }
     }
 
-    /// Passes on what comes from the connection.
+    /// Forwards a connection's event to the tree.
     pub fn tell(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: Incoming) {
         match self {
             Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, incoming),
@@ -91,7 +92,8 @@ impl Upstream {
     }
 }
 
-/// Serves a client until it is gone. `is_private`: it has come to the port for [other local clusters](super::chroots).
+/// Serves a client until it disconnects. `is_private` is set on the port for [other local
+/// clusters](super::chroots).
 pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_private: bool) {
     let listener = ListenerId(shard.broker.listeners.len() as u16);
     let tls = shard.net.get().and_then(|net| server_session(net.tls(listener)?).ok());
@@ -104,7 +106,7 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_pri
     let front = Front::new(id, Rc::clone(&stream), buffers);
     let wire = Rc::new(Wire::new(stream, Rc::clone(&front), tls));
     shard.znodes.fronts.open(id, Sink::Socket(Rc::clone(&front)));
-    // No session outlasts a client that stalls for so long.
+    // A client that stalls for the maximum session timeout has lost its session anyway.
     let send_timeout = Duration::from_millis(config_timeout_ms(&shard, i32::MAX));
     runtime::spawn(send_all(Rc::clone(&wire), send_timeout));
     let mut gate = None;
@@ -124,13 +126,13 @@ pub async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr, is_pri
     }
     shard.znodes.fronts.close(id);
     front.end();
-    // Until then the connection counts for its address.
+    // The connection counts against the per-address limit until its send queue is empty.
     while front.outgoing.borrow().bytes() > 0 {
         front.room.wait().await;
     }
 }
 
-/// Sends what the client is told, until nothing comes any more.
+/// Writes queued responses and events until the connection ends.
 async fn send_all(wire: Rc<Wire>, timeout: Duration) {
     let (front, mut is_closing) = (&wire.front, false);
     loop {
@@ -142,7 +144,8 @@ async fn send_all(wire: Rc<Wire>, timeout: Duration) {
             front.room.wake();
         }
         if is_closing {
-            // What was sent still goes out. The client closes its side; if it does not, it is not waited for.
+            // Half-close, so that sent data is still delivered, and give the client a limited time to close
+            // its side.
             socket::end_sending(&*wire.stream.borrow());
             runtime::sleep(FAREWELL).await;
             return socket::end_connection(&*wire.stream.borrow());
@@ -172,7 +175,7 @@ async fn receive_all(
     first.await.ok_or(End::Silent)??;
     if let Some(word) = buffer.first_chunk().and_then(|first| Word::parse(*first)) {
         words::answer(shard, id, front, word).await;
-        // `echo ruok | nc` has closed its side before the answer is there.
+        // `echo ruok | nc` closes its side before the response is ready.
         let answered = runtime::timeout(WORD_ANSWER, async {
             while !front.is_ended.get() {
                 front.room.wait().await;
@@ -193,7 +196,7 @@ async fn receive_all(
             front.recount();
             let received = receive(wire, &mut buffer);
             match gate.as_ref().filter(|gate| !gate.awaits_login()) {
-                // From then on the session's timeout ends a connection that stalls.
+                // Once the session is established, its timeout closes a stalled connection.
                 Some(_) => received.await?,
                 None => {
                     let left = FIRST_BYTES.saturating_sub(accepted.elapsed());
@@ -227,7 +230,7 @@ async fn receive_all(
     }
 }
 
-/// Whether the client has to wait before it is read again.
+/// Whether to stop reading from the client (backpressure).
 fn has_enough(front: &Front, buffers: &Buffers) -> bool {
     front.unanswered.get() >= UNANSWERED_MAX
         || (buffers.is_short() && (front.unanswered.get() > 0 || front.outgoing.borrow().bytes() > 0))
@@ -235,7 +238,7 @@ fn has_enough(front: &Front, buffers: &Buffers) -> bool {
         || front.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
 }
 
-/// The frames that are there whole.
+/// The complete frames at the start of a buffer.
 struct Whole {
     bytes: usize,
     count: usize,
@@ -257,7 +260,8 @@ fn whole_frames(buffer: &[u8], bytes_max: u32) -> Result<Whole, End> {
     Ok(whole)
 }
 
-/// Finds the tree for a new connection. The client waits for a third of its timeout before it tries elsewhere.
+/// Connects a new client to the tree. Waits a third of the session timeout, after which the client tries
+/// another server.
 async fn find_tree(shard: &Rc<Shard>, first: &[u8]) -> Result<Upstream, End> {
     let asked_ms = ConnectRequest::read(&mut Reader::new(first)).map_or(0, |request| request.timeout_ms);
     let granted_ms = config_timeout_ms(shard, asked_ms);
@@ -270,7 +274,7 @@ fn config_timeout_ms(shard: &Shard, asked_ms: i32) -> u64 {
     u64::try_from(granted).unwrap_or(0)
 }
 
-/// Takes what still comes until the client closes: a connection that is closed before loses its last answer.
+/// Discards input until the client disconnects. Closing earlier could make it lose the last response.
 async fn drain(wire: &Wire, buffer: &mut Vec<u8>) -> Result<(), End> {
     loop {
         buffer.clear();

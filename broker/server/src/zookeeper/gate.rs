@@ -1,4 +1,5 @@
-//! What a connection's requests pass before they reach the tree: authentication, and the routes to other local clusters.
+//! Filters a connection's requests before they reach the tree: authenticates the client, and routes requests
+//! for other local clusters.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use super::connection::Upstream;
 use super::login::{self, Sasl};
 use crate::shard::Shard;
 
-/// The way from one connection to the tree.
+/// The authentication and routing state of one connection.
 pub(super) struct Gate {
     shard: Rc<Shard>,
     id: ConnectionId,
@@ -43,7 +44,7 @@ impl Gate {
         Gate { shard: Rc::clone(shard), id, peer, front: Rc::clone(front), upstream, sasl, router: None }
     }
 
-    /// Takes the connect request. `is_private`: another local cluster has forwarded it.
+    /// Handles the connect request. `is_private` means that another local cluster forwarded it.
     pub fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
         match certificate.map(login::identity_of) {
             Some(Some(identity)) => self.identify(identity),
@@ -75,7 +76,7 @@ impl Gate {
             && !matches!(self.sasl, Some(Sasl::Authenticated))
     }
 
-    /// Takes `count` whole requests.
+    /// Handles `count` complete request frames.
     pub async fn pass(&mut self, mut frames: Bytes, mut count: usize) {
         while count > 0 && !self.front.is_ended.get() {
             if !self.awaits_login()
@@ -164,13 +165,13 @@ impl Gate {
         self.upstream.tell(&self.shard, self.id, Incoming::Frames(frames));
     }
 
-    /// Tells the tree that the connection is gone.
+    /// Notifies the tree that the connection has closed.
     pub fn close(self) {
         self.upstream.tell(&self.shard, self.id, Incoming::Gone);
     }
 }
 
-/// Takes the first of some whole frames.
+/// Splits off the first frame, which must be complete.
 pub(super) fn split_frame(frames: &mut Bytes) -> Bytes {
     let length = u32::from_be_bytes(*frames.first_chunk().expect("a whole frame"));
     frames.split_to(LENGTH_BYTES + length as usize)

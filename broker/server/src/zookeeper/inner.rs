@@ -1,4 +1,5 @@
-//! A session of this broker's own, for operators who look at the tree through the console: a few requests, one after the other, and its end.
+//! Short-lived internal sessions, with which the console accesses the tree. Each sends a batch of requests
+//! and closes.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -16,10 +17,10 @@ use super::connection::Upstream;
 use super::locate;
 use crate::shard::Shard;
 
-/// How long the whole may take.
+/// The session timeout, and the time limit for connecting and for receiving the responses.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What has come so far.
+/// The response frames received so far.
 #[derive(Default)]
 struct Heard {
     bytes: RefCell<Vec<u8>>,
@@ -27,7 +28,7 @@ struct Heard {
     more: WakeSignal,
 }
 
-/// Requests with their headers, as they go over the wire.
+/// A batch of encoded requests.
 #[derive(Debug, Default)]
 pub struct Requests {
     frames: Vec<u8>,
@@ -35,7 +36,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Adds one.
+    /// Appends a request with the next xid.
     pub fn add(&mut self, request: &Request<'_>) {
         self.count += 1;
         let mut writer = Writer::frame();
@@ -44,8 +45,8 @@ impl Requests {
     }
 }
 
-/// Makes the requests in the name of an operator at this address; an answer for each, with its header. None if the tree cannot be reached. With `creates` it is made if
-/// there is none yet.
+/// Runs the requests on behalf of the operator at `peer`, and returns one response per request, including its
+/// header. Returns `None` if the tree is unreachable, or if it does not exist and `create_tree` is false.
 pub fn ask<'a>(
     shard: &'a Rc<Shard>,
     peer: SocketAddr,
@@ -90,7 +91,7 @@ pub fn ask<'a>(
         upstream.tell(shard, id, Incoming::Gone);
         shard.znodes.fronts.close(id);
         let bytes = heard.bytes.take();
-        // The first one opens the session, and the last one ends it.
+        // Skip the connect response, and omit the response to the final close.
         let answers: Vec<Vec<u8>> = split(&bytes).skip(1).take(expected).map(<[u8]>::to_vec).collect();
         (is_over && answers.len() == expected).then_some(answers)
     })

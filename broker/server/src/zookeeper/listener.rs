@@ -1,4 +1,5 @@
-//! The sockets of `zookeeper_listen`, one for each shard, and who is let in.
+//! Accepts ZooKeeper clients on `zookeeper_listen`, with one socket per shard, and enforces the per-address
+//! connection limit.
 
 use std::fs::File;
 use std::io;
@@ -19,10 +20,11 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::listener";
 
-/// Binds the sockets. A port that nobody has asked for is given up if somebody else has it.
+/// Binds the sockets. Returns `None` if the port is disabled, or if it is in use and was not configured
+/// explicitly.
 ///
 /// # Errors
-/// A port that was asked for cannot be had.
+/// An explicitly configured port cannot be bound.
 pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, Error> {
     let Some((address, is_asked_for)) = config.zookeeper_address() else { return Ok(None) };
     if is_asked_for {
@@ -42,10 +44,11 @@ pub fn listen_for(config: &Config, shards: usize) -> Result<Option<Listeners>, E
     }
 }
 
-/// Between two attempts to get a port that somebody else has.
+/// The interval between attempts to bind a port that is in use.
 const TAKE_OVER_PAUSE: Duration = Duration::from_secs(1);
 
-/// Waits for a port that somebody else has and nobody has asked for: the broker that has it may stop, and clients go on there with this one. Runs on one shard.
+/// Keeps trying to bind an implicit port that was in use at startup, so that this broker serves its clients
+/// once the current holder stops. Runs on one shard.
 pub async fn take_over(shard: Rc<Shard>) {
     let Some((address, false)) = shard.config().zookeeper_address() else { return };
     while shard.broker.zookeeper_address.get().is_none() && !shard.is_closing.get() {
@@ -70,12 +73,14 @@ pub async fn take_over(shard: Rc<Shard>) {
     }
 }
 
-/// Listens on the socket and serves every connection until the shard stops listening. Call it on the shard's executor.
+/// Listens on the socket and serves every connection until the shard stops listening. Call it on the shard's
+/// executor.
 pub fn listen(shard: &Rc<Shard>, socket: StdListener) -> io::Result<()> {
     listen_as(shard, socket, false)
 }
 
-/// Listens for [other local clusters](super::chroots) that share the ZooKeeper port, for as long as the file is open.
+/// Listens for [other local clusters](super::chroots) that share the ZooKeeper port, for as long as the file
+/// is open.
 pub fn listen_privately(shard: &Rc<Shard>, registry: &Path) -> io::Result<File> {
     let socket = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = socket.local_addr()?.port();

@@ -1,4 +1,5 @@
-//! Where the tree is: on the shard that has the log of `__znodes`, on the node that leads it. The first client creates the topic.
+//! Locates the tree: it is hosted by the leader of `__znodes`, on the shard that owns that log. The first
+//! client creates the topic.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,10 +16,9 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::znodes::locate";
 
-/// Between two looks for a tree that is not there yet.
+/// How often to check for a tree that has no leader yet.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Who has the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// A shard of this node.
@@ -27,7 +27,7 @@ pub enum Place {
     There(BrokerId),
 }
 
-/// Who has the tree as far as this shard knows; none if nobody does, or nobody leads it.
+/// The tree's location according to this shard's image. `None` if the topic does not exist or has no leader.
 pub fn place(shard: &Shard) -> Option<Place> {
     let topic = shard.znodes.coordinators.topic()?;
     let id = TopicIdPartition::new(topic.id, PartitionId(PARTITION));
@@ -38,7 +38,7 @@ pub fn place(shard: &Shard) -> Option<Place> {
     leader.is_some().then_some(Place::There(leader))
 }
 
-/// Waits until somebody has the tree. None: it takes longer than the client would wait.
+/// Waits until the tree has a leader, creating its topic if necessary. Returns `None` on timeout or shutdown.
 pub async fn find(shard: &Rc<Shard>, patience: Duration) -> Option<Place> {
     let began = Instant::now();
     loop {

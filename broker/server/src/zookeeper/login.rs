@@ -1,4 +1,5 @@
-//! Authenticates a ZooKeeper client by SASL or by its certificate. The node that has the connection does this, and tells the tree the result.
+//! Authenticates a ZooKeeper client by SASL or by its certificate. This runs on the node that has the
+//! connection, which then reports the identity to the tree.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use protocol::sasl::digest_md5::{self, Response};
 use crate::access::kerberos;
 use crate::shard::Shard;
 
-/// The SASL state of a connection. ZooKeeper does not negotiate a mechanism: DIGEST-MD5 begins with an empty message, and GSSAPI with a ticket.
+/// The SASL state of a connection. ZooKeeper does not negotiate a mechanism: DIGEST-MD5 begins with an empty
+/// message, and GSSAPI with a ticket.
 #[derive(Default)]
 pub(super) enum Sasl {
     #[default]
@@ -27,11 +29,11 @@ pub(super) enum Sasl {
     Authenticated,
 }
 
-/// The next token for the client, and its identity once that is proved.
+/// The next token for the client, and its identity once it is authenticated.
 type Progress = (Option<Vec<u8>>, Option<Identity>);
 
 impl Sasl {
-    /// Takes a client's token. None: authentication has failed, and the delay for that has passed.
+    /// Processes a client's token. If authentication fails, returns `None` after the configured delay.
     pub async fn step(&mut self, shard: &Shard, peer: SocketAddr, token: &[u8]) -> Option<Progress> {
         let client_address = peer.ip().to_canonical();
         match self.advance(shard, &shard.live().zookeeper, token).await {
@@ -102,7 +104,7 @@ pub fn requires_login(shard: &Shard) -> bool {
         || protocol.has_tls() && shard.live().zookeeper.ssl_client_auth == ClientAuth::Required
 }
 
-/// None if the certificate has expired, which a resumed TLS session does not check.
+/// Returns `None` if the certificate has expired, which a resumed TLS session does not check.
 pub(super) fn identity_of(certificate: &[u8]) -> Option<Identity> {
     let is_valid = ends_s(certificate)? >= wall_clock_ms().0 / 1000;
     is_valid.then(|| Identity { scheme: "x509", id: Subject::of(certificate).name })

@@ -1,10 +1,12 @@
 //! Serves the clients that connect to `zookeeper_listen`. The tree itself is in `broker_engine::znodes`.
 //!
 //! - `listener`: accepts connections; `connection`: one client's frames; `words`: four-letter commands;
-//! - `wire`: its socket and TLS; `gate`: what its requests pass; `login`: SASL and certificates; `chroots`, `mounts`: other local clusters;
-//! - `locate`: finds the node and the shard that host the tree; `relay`: forwards sessions to another node;
+//! - `client_socket`: socket I/O and TLS; `filter`: authenticates and routes requests; `login`: SASL and
+//!   certificates;
+//! - `chroots`, `mounts`: other local clusters on the same port;
+//! - `location`: finds the node and the shard that host the tree; `relay`: forwards sessions to another node;
 //! - `commands`: changes that Kafka's tools request through znodes;
-//! - `inner`: the console's sessions.
+//! - `internal_session`: the console's sessions.
 
 pub mod chroots;
 pub(crate) mod commands;

@@ -1,4 +1,5 @@
-//! Shows the chroots of [other local clusters](super::chroots) in the responses about their ancestors, whose own tree does not have them.
+//! Adds the chroots of [other local clusters](super::chroots) to responses about their ancestors, whose own
+//! tree does not contain them.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ use protocol::zookeeper::{
     Writer,
 };
 
-/// What the response to one request lacks.
+/// The children to add to the response of one request.
 pub(super) struct Mounts {
     xid: i32,
     kind: i32,
@@ -17,9 +18,11 @@ pub(super) struct Mounts {
 }
 
 impl Mounts {
-    /// None if the response needs no change. `below` gives the children of a path that lead to other clusters.
+    /// Returns `None` if the response needs no change. `mounts_below` returns the children of a path that
+    /// lead to other clusters.
     ///
-    /// `exists` is left out: a client that is told that an ancestor exists would not create it before it creates a child.
+    /// `exists` is not patched: a client that sees an ancestor as existing would not create it before
+    /// creating a child.
     pub fn of(xid: i32, request: &Request<'_>, below: impl Fn(&str) -> Vec<String>) -> Option<Mounts> {
         let children = match request {
             Request::GetChildren { path, .. }
@@ -32,7 +35,7 @@ impl Mounts {
         children.iter().any(|names| !names.is_empty()).then(|| Mounts { xid, kind: request.kind(), children })
     }
 
-    /// Completes the response if it is among the frames of `delivery`, and returns whether it is.
+    /// Patches the response if it is among the frames of `delivery`, and returns whether it was found.
     pub fn complete(&self, delivery: &mut Delivery) -> bool {
         let mut start = 0;
         while let Some((length, rest)) = delivery.bytes[start..].split_first_chunk::<LENGTH_BYTES>() {

@@ -1,19 +1,20 @@
-//! Clients whose tree is on another node: what they send goes there over a link that they share, and what they are told comes back.
+//! Relays client connections to a tree on another node. A shard's connections share one link to that node.
 //!
 //! ```text
 //! to the tree   := connection u64 | kind u8 | content
-//! to the client := connection u64 | ends u8 | answers u32 | frames
+//! to the client := connection u64 | is_end u8 | response_count u32 | frames
 //! ```
 //!
 //! | kind | content |
 //! |---|---|
 //! | 0: connected | the client's address as text |
-//! | 1: frames | as they came, each with its length |
-//! | 2: gone | |
-//! | 3: word | the word; then `leader` or `follower`, what the node is that was asked |
+//! | 1: frames | as received, each with its length prefix |
+//! | 2: disconnected | |
+//! | 3: word | the four-letter word; then the queried node's mode, open files, file limit and uptime in ms |
 //! | 4: authenticated | `sasl:` or `x509:`, and the id. Sent from format version 2 on |
 //!
-//! Integers are big-endian. When a link breaks, all connections that use it end: their clients come back by themselves.
+//! Integers are big-endian. When a link breaks, all connections that use it are closed, and their clients
+//! reconnect.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -44,21 +45,21 @@ const GONE: u8 = 2;
 const WORD: u8 = 3;
 const AUTHENTICATED: u8 = 4;
 
-/// Bytes in front of what a client is told.
+/// The size of the header of a frame to the client.
 const DOWN_HEAD_BYTES: usize = 13;
-/// What one frame of the link carries at most, beside a single larger answer.
+/// The maximum payload of one link frame. Larger deliveries are split.
 const PIECE_BYTES: usize = 512 << 10;
-/// Responses and events that may wait for one link. Bytes.
+/// A link is closed when its queued responses and events exceed this size.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The way from a connection to a tree on another node.
+/// A connection's handle to the relay link.
 pub struct Upward {
     line: Rc<Line>,
 }
 
 impl Upward {
-    /// Passes on what comes from the connection.
+    /// Forwards a connection's event to the tree.
     pub fn tell(&self, connection: ConnectionId, incoming: Incoming) {
         let (kind, content) = match incoming {
             Incoming::Connected(address, _) => {
@@ -85,7 +86,7 @@ impl Upward {
     }
 }
 
-/// A way to the tree on another node; none if there is no link to it.
+/// Returns the relay link to `node`, opening it if necessary. `None` if the node is unreachable.
 pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
     let known = |shard: &Shard| {
         let open = shard.znode_relays.open.borrow();
@@ -98,7 +99,7 @@ pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
     let link = dialed
         .inspect_err(|error| broker_log::debug!(node = node.0, %error, "cannot open a ZooKeeper relay link"))
         .ok()?;
-    // Somebody else may have been quicker.
+    // Another task may have opened a link in the meantime.
     if let Some(upward) = known(shard) {
         link.close();
         return Some(upward);
@@ -110,7 +111,8 @@ pub async fn to(shard: &Rc<Shard>, node: BrokerId) -> Option<Upward> {
     Some(Upward { line })
 }
 
-/// Ends the link when its peer no longer leads the tree. A hung node does not close it, so its clients would wait until their sessions expire.
+/// Closes the link when its peer no longer leads the tree. A hung node does not close it, so its clients
+/// would wait until their sessions expire.
 async fn end_with_leadership(shard: Rc<Shard>, line: Rc<Line>) {
     while !line.is_over.get() {
         // A running node gets one interval to send its last responses.
@@ -122,7 +124,7 @@ async fn end_with_leadership(shard: Rc<Shard>, line: Rc<Line>) {
     }
 }
 
-/// Gives clients of this node what they are told, until the link breaks.
+/// Delivers responses and events to this node's clients until the link breaks.
 async fn take_answers(shard: Rc<Shard>, line: Rc<Line>) {
     while let Ok(mut frame) = line.link.recv().await {
         if frame.len() < DOWN_HEAD_BYTES {
@@ -141,7 +143,7 @@ async fn take_answers(shard: Rc<Shard>, line: Rc<Line>) {
     }
 }
 
-/// Takes clients of other nodes from now on.
+/// Starts accepting relay links from other nodes.
 pub fn serve(shard: &Rc<Shard>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.cluster.serve(Purpose::Znodes, move |link| {
@@ -151,7 +153,7 @@ pub fn serve(shard: &Rc<Shard>) {
     });
 }
 
-/// Clients of another node, as connections of this shard.
+/// Serves the clients of another node as if they were connections of this shard.
 async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
     let server = Some(link.peer().0);
     let line = Line::new(link);
@@ -176,7 +178,7 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
                 Some(incoming) => incoming,
                 None => break,
             },
-            // Of a later version.
+            // A frame kind of a later release.
             _ => break,
         };
         let is_gone = matches!(incoming, Incoming::Gone);
@@ -189,7 +191,7 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
             shard.znodes.fronts.open(id, Sink::Relay(sink(Rc::downgrade(&line), theirs)));
             let upstream = Upstream::Shard(owner);
             if let Incoming::Word(..) = incoming {
-                // It ends with the answer.
+                // The response closes the connection, so it is not tracked.
                 upstream.tell(&shard, id, incoming);
                 continue;
             }
@@ -209,7 +211,7 @@ async fn take_clients(shard: Rc<Shard>, link: Rc<Link>) {
     }
 }
 
-/// The word and its mode, and then numbers that release 0.2.0 does not send.
+/// Parses a word frame. The numbers after the mode default to 0, because release 0.2.0 does not send them.
 fn word(frame: &[u8], server: Server) -> Option<Incoming> {
     let (word, rest) = frame.split_first_chunk()?;
     let mut numbers = std::str::from_utf8(rest).ok()?.split(' ').skip(1);
@@ -229,7 +231,7 @@ fn sink(line: Weak<Line>, theirs: u64) -> Rc<dyn Fn(Delivery)> {
     })
 }
 
-/// Sends a client what it is told, in pieces that the link takes.
+/// Sends a delivery to a relayed client, split into link frames.
 fn tell(line: &Line, theirs: u64, delivery: Delivery) {
     if line.queued_bytes.get() > QUEUED_BYTES_MAX && !line.is_over.get() {
         broker_log::warn!(

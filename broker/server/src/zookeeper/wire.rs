@@ -13,10 +13,11 @@ use broker_transport::net::socket;
 use broker_transport::net::tls::{Tls, seal};
 use bytes::Bytes;
 
-/// Bytes that are received at once, at most.
+/// The maximum size of one read.
 const RECEIVE_BYTES: usize = 64 << 10;
 const RECEIVE_BYTES_MIN: usize = 4 << 10;
-/// More unsent TLS records than this are replies to a client that does not read.
+/// The connection is closed when its unsent TLS records exceed this size, which means that the client is not
+/// reading.
 const SEALED_BYTES_MAX: usize = 1 << 20;
 
 /// Shared by the tasks that receive and send.
@@ -24,7 +25,7 @@ pub(super) struct Wire {
     pub stream: Rc<RefCell<TcpStream>>,
     pub front: Rc<Front>,
     tls: Option<RefCell<Box<Tls>>>,
-    /// TLS records that the socket has not taken yet.
+    /// TLS records that have not been written to the socket yet.
     sealed: RefCell<Outgoing>,
 }
 
@@ -38,7 +39,8 @@ impl Wire {
         self.tls.as_ref()?.borrow().certificate().map(<[u8]>::to_vec)
     }
 
-    /// Appends what arrives next, which is nothing during a handshake. False: the client has closed. A TLS error is `InvalidData`.
+    /// Appends the next plaintext to `buffer`, which is nothing during a TLS handshake. Returns false if the
+    /// connection is closed. TLS errors have the kind `InvalidData`.
     pub async fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let wanted = buffer.len().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES);
         let Some(tls) = &self.tls else { return receive(&self.stream, buffer, wanted).await };
@@ -75,7 +77,7 @@ impl Wire {
         self.front.outgoing.borrow().bytes() + self.sealed.borrow().bytes() > 0
     }
 
-    /// Sends a part of what is unsent.
+    /// Writes some of the queued data.
     pub fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let (mut plain, mut stream) = (self.front.outgoing.borrow_mut(), self.stream.borrow_mut());
         let Some(tls) = &self.tls else { return plain.poll_send_copied(&mut stream, usize::MAX, cx) };
@@ -87,7 +89,8 @@ impl Wire {
     }
 }
 
-/// Appends what the socket has, after making room for `room` bytes. False: the peer has closed.
+/// Reserves `reserve_bytes` in `buffer`, and appends the available data. Returns false if the peer has
+/// closed.
 pub(super) async fn receive(
     stream: &RefCell<TcpStream>,
     buffer: &mut Vec<u8>,

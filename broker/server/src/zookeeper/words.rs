@@ -1,4 +1,5 @@
-//! Four-letter words: what this server knows of itself, and the rest from wherever the tree is.
+//! ZooKeeper's four-letter words. Those about the tree are forwarded to its host; the others are handled
+//! locally.
 
 use std::rc::Rc;
 
@@ -19,7 +20,8 @@ use super::locate::{self, Place};
 use super::relay;
 use crate::shard::Shard;
 
-/// The version of ZooKeeper that clients are to take this for, with the broker's own behind it. Clients read it, and the time behind it.
+/// The reported version: ZooKeeper 3.9.0, with the broker's version as a suffix. Clients parse both it and
+/// the build time.
 fn version() -> String {
     let built = std::env::current_exe().and_then(std::fs::metadata).and_then(|program| program.modified());
     let built = OffsetDateTime::from(built.unwrap_or(std::time::UNIX_EPOCH));
@@ -34,7 +36,7 @@ fn version() -> String {
     )
 }
 
-/// What this server says of itself.
+/// Collects the server information that four-letter words report.
 pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
     let config = shard.config();
     let settings = znode_settings(config);
@@ -73,7 +75,8 @@ pub fn facts(shard: &Shard, asked: Addressee) -> Facts {
     }
 }
 
-/// False while the node is cut off from its cluster, no broker leads the tree, or the tree cannot commit changes.
+/// False while the node is isolated from its cluster, no broker leads the tree, or the tree cannot commit
+/// changes.
 async fn is_serving(shard: &Rc<Shard>) -> bool {
     let exclusion = shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
     exclusion.await.is_none()
@@ -85,7 +88,7 @@ async fn is_serving(shard: &Rc<Shard>) -> bool {
         })
 }
 
-/// Answers a word, and ends the connection.
+/// Responds to a four-letter word, and closes the connection.
 pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Word) {
     if !shard.config().zookeeper_words.0.contains(&word) {
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
@@ -100,7 +103,7 @@ pub async fn answer(shard: &Rc<Shard>, id: ConnectionId, front: &Front, word: Wo
         return front.take(Delivery { bytes: text.into(), answers: 0, is_end: true });
     }
     let place = locate::place(shard);
-    // Until the first client creates the tree, nobody leads it; monitoring expects one leader all the same.
+    // The tree has no leader until the first client creates it, but monitoring tools always expect one.
     let first = shard.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
     let mode = match place {
         _ if shard.broker.cluster.is_none() => "standalone",

@@ -22,7 +22,7 @@ impl SimFile {
         Self { disk, id, path: path.into(), mode }
     }
 
-    /// When it was modified, and whether it has another name.
+    /// Returns the modification time in ms, and whether the file has another hard link.
     pub(super) fn status(&self) -> (i64, bool) {
         let state = self.disk.state.borrow();
         (state.inodes[&self.id].modified_ms, state.is_shared(self.id))
@@ -52,7 +52,7 @@ impl DiskFile for SimFile {
             if state.copied_on_write.is_some_and(|e| self.path.extension().is_some_and(|own| own == e)) {
                 return Err(self.fail("write")(io::ErrorKind::StorageFull.into()));
             }
-            // The data may reach the disk from here on, also if the machine stops in this operation.
+            // From here on the data may reach the disk, even if the machine crashes during this operation.
             state.change(self.id, change, false)
         };
         self.disk.delay(SimOp::Write).await;

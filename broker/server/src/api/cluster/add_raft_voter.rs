@@ -1,6 +1,7 @@
-//! AddRaftVoter (key 80): a node that follows the metadata log shall vote (KIP-853).
+//! AddRaftVoter (key 80): promotes an observer of the metadata log to a voter (KIP-853).
 //!
-//! Source: `KafkaRaftClient.handleAddVoterRequest`. The node is reached where it has said itself: the listeners of the request do not matter.
+//! Source: `KafkaRaftClient.handleAddVoterRequest`. The request's listeners are ignored in favor of the
+//! address that the node registered.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterRespon
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// Answers when the node votes, or cannot.
+/// Responds when the voter has been added or the change has failed.
 pub async fn handle(call: Call) -> Answer {
     let request: AddRaftVoterRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Alter) {
@@ -45,20 +46,19 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-/// An error code with words for people.
 pub(crate) type Told = (ErrorCode, Option<String>);
 
-/// What a client hears of a change of voters.
+/// Converts the result of a voter change into the error fields of a response.
 pub(crate) fn told(outcome: Result<(), ControllerError>) -> Told {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),
-        // It may still come about: the client has to look.
+        // The change may still be committed, so the client has to check.
         Err(error @ ControllerError::Busy) => (ErrorCode::REQUEST_TIMED_OUT, Some(error.to_string())),
         Err(error) => (error.code(), Some(error.to_string())),
     }
 }
 
-/// A request may name the cluster that it means.
+/// Validates the optional cluster id of a request.
 pub(crate) fn check_cluster(shard: &Shard, named: Option<&str>) -> Result<(), Told> {
     let own = protocol::uuid_text(shard.image().cluster_id());
     match named {

@@ -1,4 +1,5 @@
-//! AlterReplicaLogDirs (key 34): starts or cancels moves of replicas between this broker's data directories (KIP-113).
+//! AlterReplicaLogDirs (key 34): starts or cancels moves of replicas between this broker's data directories
+//! (KIP-113).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::shard::Shard;
 pub async fn handle(call: Call) -> Answer {
     let request: AlterReplicaLogDirsRequest<'_> = call.decode()?;
     let authorized = call.check_cluster(Operation::Alter).map_err(|refused| ErrorCode(refused.code()));
-    // As in Kafka, the last directory counts for a partition that is named twice.
+    // As in Kafka, the last directory wins for a partition that is listed twice.
     let mut wanted: BTreeMap<&str, BTreeMap<i32, &str>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {

@@ -1,7 +1,8 @@
-//! ApiVersions (key 18): what this broker serves.
+//! ApiVersions (key 18): the supported APIs and features.
 //!
-//! The only request that is answered in whatever version it comes: an unknown one gets version 0 with UNSUPPORTED_VERSION and the list,
-//! so that the client can come again (KIP-511). Features are told with the levels that the cluster has (KIP-584).
+//! This is the only request that gets a response in any version. An unknown version gets a v0 response with
+//! UNSUPPORTED_VERSION and the API list, so that the client can retry (KIP-511). Features are reported with
+//! the cluster's finalized levels (KIP-584).
 
 use broker_config::values::{ClusterId, Value};
 use coord::metadata::MetadataImage;
@@ -18,10 +19,9 @@ use crate::shard::Shard;
 
 /// The highest version of ApiVersions itself.
 const MAX_VERSION: i16 = 5;
-/// A connection keeps so much of its client's software name and version.
+/// The client's software name and version are truncated to this length.
 const SOFTWARE_CHARS_MAX: usize = 128;
 
-/// Answers with the table.
 pub async fn handle(call: Call) -> Answer {
     if !(0..=MAX_VERSION).contains(&call.version) {
         let response = list(&call, ErrorCode::UNSUPPORTED_VERSION, 0);
@@ -43,7 +43,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&list(&call, ErrorCode::NONE, call.version))
 }
 
-/// Validates the client's software name, and that it has reached the node that it meant (KIP-1242).
+/// Validates the client's software name and version, and that it has reached the intended node (KIP-1242).
 fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCode> {
     if !is_software_text(&request.client_software_name) || !is_software_text(&request.client_software_version)
     {
@@ -61,7 +61,7 @@ fn check(shard: &Shard, request: &ApiVersionsRequest<'_>) -> Result<(), ErrorCod
     }
 }
 
-/// What this node serves.
+/// Builds the response with the APIs that this node currently serves.
 fn list(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'static> {
     // librdkafka logs a line as soon as telemetry is advertised, and all clients poll.
     let has_subscriptions = call.shard.image().subscriptions().next().is_some();
@@ -73,7 +73,7 @@ fn list(call: &Call, error: ErrorCode, version: i16) -> ApiVersionsResponse<'sta
     response(error, &call.shard.image(), version, is_served)
 }
 
-/// Clients before version 4 stumble over a feature whose lowest level is 0 (KAFKA-17011).
+/// Clients before version 4 fail on a feature whose minimum level is 0 (KAFKA-17011).
 const FIRST_VERSION_WITH_LEVEL_0: i16 = 4;
 
 fn response(

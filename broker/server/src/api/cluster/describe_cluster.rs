@@ -14,7 +14,7 @@ use crate::api::topics::metadata::cluster_operations;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Answers from this shard's image; a node that is a controller only speaks for itself.
+/// Responds from this shard's image. A controller-only node lists only itself.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeClusterRequest<'_> = call.decode()?;
     let image = call.shard.image();
@@ -43,7 +43,7 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-/// The refusal, if a node that has endpoints of one type is asked for another.
+/// Returns the error response if the requested endpoint type is not this node's.
 fn mismatch(own: i8, wanted: i8) -> Option<DescribeClusterResponse<'static>> {
     let (error, text) = match wanted {
         _ if wanted == own => return None,
@@ -86,7 +86,8 @@ fn brokers<'i>(
         .collect()
 }
 
-/// The one controller that a client needs: it passes on what is for the active one. Where the others take clients is not in the metadata.
+/// Describes this controller. A client needs no other, because requests are forwarded to the active one. The
+/// client endpoints of the other controllers are not in the metadata.
 fn this_controller(call: &Call) -> DescribeClusterBroker<'_> {
     let advertised = &call.own_listener().advertised;
     DescribeClusterBroker {

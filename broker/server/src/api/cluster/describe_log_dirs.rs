@@ -1,4 +1,5 @@
-//! DescribeLogDirs (key 35): the data directories, their file systems, and the size of each partition (KIP-113, KIP-827).
+//! DescribeLogDirs (key 35): the data directories, their file systems, and the size of each partition
+//! (KIP-113, KIP-827).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
@@ -22,10 +23,10 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::describe_log_dirs";
 
-/// Partitions that are asked for; none: all.
+/// The requested partitions; `None` selects all.
 type Selection = Option<Arc<HashSet<(String, i32)>>>;
 
-/// Asks all shards for the sizes of their partitions.
+/// Collects the partition sizes from all shards.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeLogDirsRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Describe) {
@@ -55,8 +56,8 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&DescribeLogDirsResponse { results, ..Default::default() })
 }
 
-/// This shard's partitions and the copies of those that it is moving, each with its directory's position and its topic. The lag is what a follower lacks
-/// of all that its leader has said to be committed.
+/// Lists this shard's replicas and the future replicas of its moves, as (directory index, topic, result). A
+/// follower's lag is measured from the high watermark that its leader reported.
 fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLogDirsPartition<'static>)> {
     let (store, image) = (shard.store(), shard.image());
     let chosen = selection.as_ref().map(|wanted| {

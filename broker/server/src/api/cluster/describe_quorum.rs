@@ -1,4 +1,5 @@
-//! DescribeQuorum (key 55): who keeps the metadata log (KIP-595, KIP-836, KIP-853), as the active controller sees it. Offsets are indexes of the log.
+//! DescribeQuorum (key 55): the voters and observers of the metadata log, as seen by the active controller
+//! (KIP-595, KIP-836, KIP-853). Offsets are Raft log indexes.
 //!
 //! Source: `KafkaRaftClient.handleDescribeQuorumRequest`.
 
@@ -24,7 +25,7 @@ use crate::api::call::{Answer, Call};
 
 const FIRST_VERSION_WITH_NODES: i16 = 2;
 
-/// Answers from what shard 0 knows of the quorum.
+/// Responds with the quorum status from shard 0.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeQuorumRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Describe) {
@@ -56,7 +57,7 @@ fn response<'a>(
     now_ms: WallClockMs,
     request: &'a DescribeQuorumRequest<'_>,
 ) -> DescribeQuorumResponse<'a> {
-    // As in Kafka, anything else in the request spoils all of it.
+    // As in Kafka, any other topic or partition fails the whole request.
     let is_for_the_quorum = match &request.topics[..] {
         [topic] => {
             topic.topic_name == CLUSTER_METADATA_TOPIC
@@ -96,7 +97,7 @@ fn quorum(image: &MetadataImage, status: &QuorumStatus, now_ms: WallClockMs) -> 
     }
     let offset = |index: u64| i64::try_from(index).unwrap_or(i64::MAX);
     let replica = |member: &MemberStatus| {
-        // The leader knows who has answered lately, not when.
+        // The leader tracks whether a member has responded recently, but not when.
         let heard_ms = if member.is_responding() || member.id == status.leader { now_ms.0 } else { -1 };
         ReplicaState {
             replica_id: member.id.0,
@@ -132,7 +133,7 @@ fn unknown(partition_index: i32) -> PartitionData<'static> {
     }
 }
 
-/// Where the voters are: the listeners of those that are brokers, the internal one of those that are controllers only.
+/// The voters' endpoints: a broker's listeners, or the internal listener of a controller-only node.
 fn nodes<'a>(image: &'a MetadataImage, status: &QuorumStatus) -> Vec<Node<'a>> {
     let listener = |name: &'a str, host: &'a str, port: u16| Listener {
         name: Cow::Borrowed(name),

@@ -1,4 +1,4 @@
-//! RemoveRaftVoter (key 81): a voter of the metadata quorum shall vote no more (KIP-853).
+//! RemoveRaftVoter (key 81): removes a voter from the metadata quorum (KIP-853).
 //!
 //! Source: `KafkaRaftClient.handleRemoveVoterRequest`.
 
@@ -14,10 +14,10 @@ use super::add_raft_voter::{check_cluster, told};
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// The request has no time limit of its own.
+/// The request has no timeout field.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Answers when the voter is none any more.
+/// Responds when the voter has been removed or the change has failed.
 pub async fn handle(call: Call) -> Answer {
     let request: RemoveRaftVoterRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Alter) {

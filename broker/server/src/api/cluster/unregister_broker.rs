@@ -1,6 +1,7 @@
-//! UnregisterBroker (key 64): a broker that is gone for good is forgotten.
+//! UnregisterBroker (key 64): removes the registration of a decommissioned broker.
 //!
-//! Source: `ControllerApis.unregisterBroker`. Unlike Kafka's this broker does not forget one that is running: it would register again at once.
+//! Source: `ControllerApis.unregisterBroker`. Unlike Kafka, this rejects a running broker, which would
+//! immediately register again.
 
 use broker_engine::controller;
 use coord::security::Operation;
@@ -10,7 +11,6 @@ use protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterB
 
 use crate::api::call::{Answer, Call};
 
-/// Forgets the broker.
 pub async fn handle(call: Call) -> Answer {
     let request: UnregisterBrokerRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Alter) {

@@ -1,4 +1,4 @@
-//! UnregisterController (key 94): forgets a controller that was removed from the voters.
+//! UnregisterController (key 94): removes the registration of a controller that is no longer a voter.
 
 use std::rc::Rc;
 

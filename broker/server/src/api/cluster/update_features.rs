@@ -1,6 +1,7 @@
-//! UpdateFeatures (key 57): levels of features that hold for the whole cluster (KIP-584).
+//! UpdateFeatures (key 57): changes cluster-wide feature levels (KIP-584).
 //!
-//! All that are named change, or none. Source: `FeatureControlManager.updateFeatures`, `ControllerApis.handleUpdateFeatures`.
+//! The updates are applied atomically. Source: `FeatureControlManager.updateFeatures`,
+//! `ControllerApis.handleUpdateFeatures`.
 
 use broker_engine::controller;
 use coord::metadata::decide::{FeatureUpdate, UpgradeType};
@@ -11,7 +12,6 @@ use protocol::messages::update_features::{
 
 use crate::api::call::{Answer, Call};
 
-/// Changes the levels, or only checks.
 pub async fn handle(call: Call) -> Answer {
     let request: UpdateFeaturesRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Alter) {

@@ -1,6 +1,6 @@
 //! AlterConfigs (key 33): all configs of a resource are replaced by those of the request.
 //!
-//! Old clients use it; the newer ones have IncrementalAlterConfigs. Source: `ConfigurationControlManager.legacyAlterConfigs`.
+//! Superseded by IncrementalAlterConfigs. Source: `ConfigurationControlManager.legacyAlterConfigs`.
 
 use coord::metadata::decide::ConfigEdit;
 use protocol::messages::alter_configs::{
@@ -10,7 +10,6 @@ use protocol::messages::alter_configs::{
 use super::configs::{self, Denied, Requested};
 use crate::api::call::{Answer, Call};
 
-/// Replaces, or only checks.
 pub async fn handle(call: Call) -> Answer {
     let request: AlterConfigsRequest<'_> = call.decode()?;
     let resources = request.resources.iter().map(|resource| {
@@ -43,7 +42,7 @@ pub(crate) fn take_denied(call: &Call, request: &mut AlterConfigsRequest<'_>) ->
     })
 }
 
-/// Adds their errors to the controller's response.
+/// Adds the errors of the denied resources to the controller's response.
 pub(crate) fn complete(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<Denied>) {
     configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
         error_code: resource.error.code(),

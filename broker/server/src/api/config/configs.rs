@@ -1,4 +1,4 @@
-//! What AlterConfigs and IncrementalAlterConfigs have in common: each resource is changed, or refused, by itself.
+//! Code shared by AlterConfigs and IncrementalAlterConfigs. Each resource succeeds or fails independently.
 
 use std::borrow::Cow;
 
@@ -12,17 +12,17 @@ use protocol::ErrorCode;
 use super::{dead_letters, loggers};
 use crate::api::call::Call;
 
-/// Why a resource was not changed; the text is for people.
+/// The error code and message for a resource that was not changed.
 pub(crate) type Refused = (ErrorCode, String);
 
-/// A resource as the request names it, and how its configs are to change, or why the request makes no sense.
+/// A resource of the request, with its edit or the reason why the edit is invalid.
 pub(crate) struct Requested {
     pub resource_type: i8,
     pub resource_name: String,
     pub edit: Result<ConfigEdit, CoordError>,
 }
 
-/// Changes the configs; an outcome for each resource, in their order.
+/// Alters the configs and returns one result per resource, in request order.
 pub(crate) async fn alter(
     call: &Call,
     resources: Vec<Requested>,
@@ -51,7 +51,7 @@ pub(crate) async fn alter(
         }
         match command(call, resource) {
             Ok(command) => {
-                // Its outcome comes below.
+                // Filled in below from the controller's reply.
                 outcomes.push(None);
                 commands.push(command);
             }
@@ -75,14 +75,14 @@ pub(crate) async fn alter(
 
 /// A resource that the client may not alter.
 pub(crate) struct Denied {
-    /// Its index in the request.
+    /// The resource's index in the request.
     pub index: usize,
     pub resource_type: i8,
     pub resource_name: String,
     pub error: ErrorCode,
 }
 
-/// Removes the resources that the client may not alter; `identify` gives type and name.
+/// Removes the resources that the client may not alter. `identify` returns a resource's type and name.
 pub(crate) fn take_denied<R>(
     call: &Call,
     resources: &mut Vec<R>,
@@ -111,7 +111,8 @@ pub(crate) fn add_denied<R>(results: &mut Vec<R>, denied: Vec<Denied>, result: i
     results.extend(allowed);
 }
 
-/// Whether the client may see or change the configs of a resource. Those of brokers, loggers and client metrics belong to the cluster.
+/// Authorizes describing or altering the configs of a resource. Brokers, loggers and client metrics require
+/// the permission on the cluster.
 pub(crate) fn check_configs(
     call: &Call,
     operation: Operation,
@@ -125,7 +126,7 @@ pub(crate) fn check_configs(
     }
 }
 
-/// An outcome as responses have it.
+/// Converts a result into the error fields of a response.
 pub(crate) fn code_and_message(outcome: Result<(), Refused>) -> (i16, Option<Cow<'static, str>>) {
     match outcome {
         Ok(()) => (0, None),
@@ -143,7 +144,7 @@ fn command(call: &Call, resource: Requested) -> Result<AlterConfigs, CoordError>
     Ok(AlterConfigs { resource_type, resource_name: resource.resource_name, edit })
 }
 
-/// The configs of a broker are changed by that broker; the empty name stands for all.
+/// A broker's configs must be altered through that broker. The empty name is the cluster-wide default.
 fn check_broker_id(name: &str, node_id: i32) -> Result<(), CoordError> {
     match name.parse::<i32>() {
         Ok(id) if id != node_id => Err(CoordError::InvalidRequest(format!(

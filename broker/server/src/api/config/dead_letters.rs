@@ -1,4 +1,5 @@
-//! Authorizes changes to where a share group's records are copied, and records the [owner](DeadLetterOwner) whose permissions each copy needs.
+//! Authorizes changes to where a share group's records are copied, and records the [owner](DeadLetterOwner)
+//! whose permissions each copy needs.
 
 use coord::config::group::dead_letter_owner::{DEAD_LETTER_OWNER, DeadLetterOwner};
 use coord::config::group::share::{COPY_RECORDS, DEAD_LETTER_TOPIC, RECORD_TTL};
@@ -42,7 +43,7 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
     Ok(())
 }
 
-/// What an edit says about a config: empty if it deletes it, and none if it does not name it.
+/// The value that an edit gives a config: empty if it deletes the config, `None` if it does not mention it.
 fn new_value<'e>(edit: &'e ConfigEdit, name: &str) -> Option<&'e str> {
     let value = match edit {
         ConfigEdit::Replace(configs) => configs.iter().find(|(config, _)| config == name)?.1.as_deref(),
@@ -61,7 +62,8 @@ fn is_unchanged<'c>(edit: &ConfigEdit, current: &dyn Fn(&str) -> Option<&'c str>
         .all(|name| new_value(edit, name).is_none_or(|value| current(name) == Some(value)))
 }
 
-/// The client as the owner. READ on the source topics is checked for each copy, because the group's topics can change.
+/// Authorizes the client to become the owner. READ on the source topics is checked for each copy, because the
+/// group's topics can change.
 fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, Refused> {
     for (operation, resource_type, name) in
         [(Operation::Read, ResourceType::Group, group), (Operation::Write, ResourceType::Topic, topic)]

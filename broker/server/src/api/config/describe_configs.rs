@@ -1,8 +1,10 @@
-//! DescribeConfigs (key 32): the configs of topics, brokers, groups, loggers and client metrics, with where each value comes from.
+//! DescribeConfigs (key 32): the configs of topics, brokers, groups, loggers and client metrics, with the
+//! source of each value.
 //!
-//! A topic's come from `coord::config::TOPIC_CONFIGS`, a group's from `GROUP_CONFIGS`. A broker's are those of its settings that Kafka has too,
-//! under Kafka's names, and the defaults of topic configs. The empty broker name stands for all brokers: what was set for them at run
-//! time. Source: `ConfigHelper.describeConfigs`.
+//! Topic configs are defined in `coord::config::TOPIC_CONFIGS`, and group configs in `GROUP_CONFIGS`. A
+//! broker reports the settings that it shares with Kafka, under Kafka's names, and the defaults of topic
+//! configs. The empty broker name selects the dynamic cluster-wide defaults. Source:
+//! `ConfigHelper.describeConfigs`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
@@ -36,7 +38,7 @@ use super::loggers;
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// Answers from this shard's image and from the settings.
+/// Responds from this shard's image and the node's settings.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
     let tiering_failure =
@@ -92,7 +94,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// Version 0 does not know where values come from, only whether somebody has set them for this resource.
+/// Version 0 has no config source, only `is_default`: whether the value is not set for this resource.
 fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
     let is_topic = result.resource_type == ConfigResourceType::Topic.wire();
     for config in &mut result.configs {
@@ -103,22 +105,23 @@ fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
     }
 }
 
-/// Whether somebody asks by its name for what is no setting.
+/// Whether the request names a pseudo-config that reports broker status. These are returned only on explicit
+/// request.
 fn asks_for(request: &DescribeConfigsRequest<'_>, status: &str) -> bool {
     let mut names =
         request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
     names.any(|name| name == status)
 }
 
-/// What the answer is made from.
+/// The inputs for building a response.
 struct Known<'a> {
-    /// Whether the client may see the configs of a resource.
+    /// Authorizes describing a resource, given its type and name.
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
     node_id: i32,
-    /// May be empty when no broker is asked for.
+    /// May be empty if the request has no broker resource.
     settings: Vec<BrokerSetting>,
-    /// Set for all brokers at run time.
+    /// The dynamic cluster-wide defaults.
     cluster_settings: Vec<BrokerSetting>,
     topic_defaults: &'a TopicDefaults,
     group: GroupConfig,
@@ -127,9 +130,10 @@ struct Known<'a> {
 type Configs<'a> = Result<Vec<DescribeConfigsResourceResult<'a>>, (ErrorCode, Option<String>)>;
 
 impl Known<'_> {
-    /// One result per resource. One that is named twice is answered once: an answer must not grow out of proportion to its request.
+    /// Builds one result per distinct resource. Duplicates are dropped, so that a small request cannot
+    /// produce a huge response.
     fn response<'a>(&'a self, request: &'a DescribeConfigsRequest<'_>) -> DescribeConfigsResponse<'a> {
-        // As in Kafka, one resource of an unknown type spoils the request.
+        // As in Kafka, one resource of an unknown type fails the whole request.
         let is_unknown = |resource: &DescribeConfigsResource<'_>| {
             ConfigResourceType::from_wire(resource.resource_type).is_none()
         };
@@ -168,7 +172,7 @@ impl Known<'_> {
         };
         DescribeConfigsResult {
             error_code: error.code(),
-            // Kafka has a text here in any case.
+            // Kafka never sends a null message here.
             error_message: Some(Cow::Owned(message.unwrap_or_default())),
             resource_type: resource.resource_type,
             resource_name: Cow::Borrowed(name),
@@ -220,7 +224,7 @@ impl Known<'_> {
         Ok(levels.map(config).collect())
     }
 
-    /// One that does not exist has the defaults.
+    /// A subscription that does not exist has the default configs.
     fn subscription<'a>(&'a self, name: &str, wanted: &Wanted<'_>) -> Configs<'a> {
         if name.is_empty() {
             let message = "Client metrics subscription name must not be empty".to_owned();
@@ -258,7 +262,7 @@ impl Known<'_> {
         Ok(definitions.map(describe).collect())
     }
 
-    /// The default of a group config, and where it comes from.
+    /// The default value of a group config, and its source.
     fn group_default(&self, definition: &ConfigDefinition) -> (String, ConfigSource) {
         let name = format!("group.{}", definition.name);
         let dynamic = |broker: &str, source| {
@@ -272,9 +276,9 @@ impl Known<'_> {
     }
 }
 
-/// What the client wants to know of one resource.
+/// The configs and details requested for one resource.
 struct Wanted<'a> {
-    /// None: all.
+    /// `None` selects all configs.
     names: Option<HashSet<&'a str>>,
     synonyms: bool,
     documentation: bool,
@@ -282,7 +286,7 @@ struct Wanted<'a> {
 
 impl<'a> Wanted<'a> {
     fn new(resource: &'a DescribeConfigsResource<'_>, request: &DescribeConfigsRequest<'_>) -> Self {
-        // An empty list asks for all, too.
+        // An empty list also selects all configs.
         let names = resource.configuration_keys.as_ref().filter(|names| !names.is_empty());
         Wanted {
             names: names.map(|names| names.iter().map(AsRef::as_ref).collect()),
@@ -340,7 +344,7 @@ fn config_result<'a>(
     source: ConfigSource,
     wanted: &Wanted<'_>,
 ) -> DescribeConfigsResourceResult<'a> {
-    // As in Kafka, the value in force is the only one that is named.
+    // As in Kafka, the effective value is the only synonym.
     let synonym = wanted.synonyms.then(|| synonym_result(definition.name, value.clone(), source));
     DescribeConfigsResourceResult {
         name: Cow::Borrowed(definition.name),

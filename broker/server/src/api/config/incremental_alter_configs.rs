@@ -1,6 +1,8 @@
-//! IncrementalAlterConfigs (key 44): some configs of resources are set, removed, or have elements added and taken away (KIP-339).
+//! IncrementalAlterConfigs (key 44): sets or deletes individual configs, or appends to or subtracts from list
+//! values (KIP-339).
 //!
-//! Rules and messages are those of `coord::metadata::decide`. Source: `ConfigurationControlManager.incrementalAlterConfigs`, `ConfigAdminManager`.
+//! Rules and messages are those of `coord::metadata::decide`. Source:
+//! `ConfigurationControlManager.incrementalAlterConfigs`, `ConfigAdminManager`.
 
 use coord::CoordError;
 use coord::metadata::decide::{ConfigChange, ConfigEdit, ConfigOp};
@@ -12,7 +14,6 @@ use protocol::messages::incremental_alter_configs::{
 use super::configs::{self, Denied, Requested};
 use crate::api::call::{Answer, Call};
 
-/// Changes, or only checks.
 pub async fn handle(call: Call) -> Answer {
     let request: IncrementalAlterConfigsRequest<'_> = call.decode()?;
     let resources = request.resources.iter().map(|resource| Requested {
@@ -56,7 +57,7 @@ pub(crate) fn take_denied(call: &Call, request: &mut IncrementalAlterConfigsRequ
     })
 }
 
-/// Adds their errors to the controller's response.
+/// Adds the errors of the denied resources to the controller's response.
 pub(crate) fn complete(_: &Call, response: &mut IncrementalAlterConfigsResponse<'_>, denied: Vec<Denied>) {
     configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
         error_code: resource.error.code(),

@@ -1,4 +1,5 @@
-//! ListConfigResources (key 74): what has configs (KIP-1142); version 0 asks for subscriptions to client metrics alone (KIP-714).
+//! ListConfigResources (key 74): the resources that have configs (KIP-1142). Version 0 lists only client
+//! metrics subscriptions (KIP-714).
 
 use std::borrow::Cow;
 
@@ -12,7 +13,7 @@ use protocol::messages::list_config_resources::{
 
 use crate::api::call::{Answer, Call};
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: ListConfigResourcesRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::DescribeConfigs) {
@@ -42,7 +43,7 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-/// All topics, brokers and subscriptions, and the groups for which something was set.
+/// The names of all resources of a type. Groups are listed only if they have config overrides.
 fn names(image: &MetadataImage, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
     match kind {
         ConfigResourceType::Topic => image.topics().map(|topic| Cow::Borrowed(&*topic.name)).collect(),

@@ -1,5 +1,5 @@
-//! The levels of this broker's loggers, as DescribeConfigs and IncrementalAlterConfigs see them (KIP-412). They belong to the process, not to the
-//! metadata: nothing is recorded.
+//! BROKER_LOGGER resources of DescribeConfigs and IncrementalAlterConfigs (KIP-412). Log levels are local to
+//! the process and are not stored in the metadata.
 
 use broker_log::subscriber::{self as logging, LevelChange, LevelError};
 use coord::CoordError;
@@ -9,10 +9,10 @@ use protocol::ErrorCode;
 
 use super::configs::Refused;
 
-/// The type that Kafka tells for a level: `UNKNOWN`.
+/// The config type that Kafka reports for a log level: `UNKNOWN`.
 pub(crate) const KIND: i8 = 0;
 
-/// Changes levels, or only checks.
+/// Changes log levels, unless `validate_only` is set.
 pub(crate) fn alter(
     name: &str,
     node_id: i32,
@@ -24,7 +24,7 @@ pub(crate) fn alter(
     let changes = match edit.map_err(refused)? {
         ConfigEdit::Incremental(changes) => changes,
         ConfigEdit::Replace(_) => {
-            // The old request cannot say what is to become of the other loggers.
+            // AlterConfigs replaces all configs, which is undefined for the loggers that it omits.
             let text = format!("Unknown resource type {}", ConfigResourceType::BrokerLogger.wire());
             return Err((ErrorCode::INVALID_REQUEST, text));
         }
@@ -59,7 +59,7 @@ fn check_node(name: &str, node_id: i32) -> Result<(), String> {
     }
 }
 
-/// Why loggers of `name` cannot be described, in Kafka's words; they are different from those above.
+/// Validates the resource name for DescribeConfigs. Kafka's messages differ from those for altering.
 pub(crate) fn check_described(name: &str, node_id: i32) -> Result<(), String> {
     match name.parse::<i32>() {
         Ok(id) if id == node_id => Ok(()),

@@ -1,4 +1,4 @@
-//! Topics of coordinators, which FindCoordinator creates for the first who asks.
+//! The internal topics of coordinators, which are created on first use.
 
 use std::rc::Rc;
 
@@ -78,7 +78,7 @@ fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
     single_log(ZNODES_TOPIC, config.zookeeper_replication_factor, brokers)
 }
 
-/// One partition: there is one order for everything. Its batches are whole transactions, so they may be large.
+/// A topic with one partition, for a total order. Each batch is a whole transaction, so batches may be large.
 fn single_log(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
     let replication_factor = replication_factor.min(brokers);
@@ -99,7 +99,8 @@ fn single_log(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
     }
 }
 
-/// As Kafka creates it (`TransactionStateManager.transactionTopicConfigs`), but with no more replicas than there are brokers to have them.
+/// As in Kafka (`TransactionStateManager.transactionTopicConfigs`), but the replication factor is capped at
+/// the number of brokers.
 fn transactions_topic(config: &Config, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
     let replication_factor = config.transaction_state_log_replication_factor.min(brokers);
@@ -140,8 +141,8 @@ fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
 
 /// Creates the topic that `topic_for` returns for the cluster's number of brokers.
 ///
-/// Brokers that are down count, and so do registrations that this node has not applied yet. The active controller adds
-/// replicas when more brokers join.
+/// Brokers that are down count, and so do registrations that this node has not applied yet. The active
+/// controller adds replicas when more brokers join.
 async fn create(shard: &Rc<Shard>, topic_for: fn(&Config, usize) -> NewTopic) -> Result<(), ErrorCode> {
     controller::commands::sync_metadata(shard, controller::control::PATIENCE)
         .await

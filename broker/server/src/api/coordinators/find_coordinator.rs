@@ -1,8 +1,9 @@
 //! FindCoordinator (key 10): which broker coordinates a group or a transactional id.
 //!
-//! A group is coordinated by the leader of its partition of `__consumer_offsets`, a transactional id by that of its partition of `__transaction_state`; the first who
-//! asks has the topic created. (Kafka answers COORDINATOR_NOT_AVAILABLE while it creates the topic.) There is no share coordinator.
-//! Source: `KafkaApis.handleFindCoordinatorRequest`, `FindCoordinatorResponse.prepareOldResponse`.
+//! The coordinator is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`. The
+//! first request creates the topic and waits for it, whereas Kafka returns COORDINATOR_NOT_AVAILABLE in the
+//! meantime. There is no share coordinator. Source: `KafkaApis.handleFindCoordinatorRequest`,
+//! `FindCoordinatorResponse.prepareOldResponse`.
 
 use std::borrow::Cow;
 
@@ -24,7 +25,6 @@ const SHARE: i8 = 2;
 const FIRST_VERSION_WITH_KEYS: i16 = 4;
 const FIRST_VERSION_WITH_SHARE: i16 = 6;
 
-/// Answers for each key.
 pub async fn handle(call: Call) -> Answer {
     let request: FindCoordinatorRequest<'_> = call.decode()?;
     let shard = &call.shard;
@@ -56,21 +56,21 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&here.response(&request, call.version))
 }
 
-/// What there is to say about this broker.
+/// The inputs for locating coordinators.
 struct Here<'a> {
     node_id: i32,
     /// The client's listener.
     listener: &'a str,
     address: &'a HostPort,
-    /// Whether the client may ask for a key of a type.
+    /// Authorizes a lookup, given the key type and the key.
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
-    /// Whether the coordinators that were asked for have a topic.
+    /// An error if the coordinator topic could not be created.
     has_topic: Result<(), ErrorCode>,
-    /// Where there are other brokers: who they are, and what says which of them it is.
+    /// The metadata and the coordinator topic. `None` on a standalone node, which coordinates every key.
     cluster: Option<(&'a MetadataImage, HomeTopic)>,
 }
 
-/// A broker, and where clients reach it.
+/// A coordinator's node id and advertised address.
 struct Place<'a> {
     node_id: i32,
     host: &'a str,
@@ -106,7 +106,7 @@ impl Here<'_> {
         }
     }
 
-    /// The leader of the partition that has the group, or the transactional id.
+    /// Returns the leader of the coordinator partition for a group id or transactional id.
     fn home_of(&self, key: &str) -> Result<Place<'_>, ErrorCode> {
         let Some((image, topic)) = self.cluster else {
             return Ok(Place { node_id: self.node_id, host: &self.address.host, port: self.address.port });
@@ -154,7 +154,7 @@ impl Here<'_> {
     }
 }
 
-/// `group:topic id:partition`, as the coordinators of share groups are asked for (`SharePartitionKey`).
+/// Whether a key has the form `groupId:topicId:partition` (Kafka's `SharePartitionKey`).
 fn is_share_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     let partition = parts.next().is_some_and(|text| text.parse::<i32>().is_ok());

@@ -1,4 +1,4 @@
-//! What group and transaction requests share: finding the coordinator, and creating its topic.
+//! Coordinator lookup and the creation of coordinator topics, shared by group and transaction requests.
 
 pub(crate) mod coordinator_topic;
 pub(crate) mod find_coordinator;

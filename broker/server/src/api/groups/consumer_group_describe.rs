@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (key 69): consumer groups with their members, what these own and what they are to own.
+//! ConsumerGroupDescribe (key 69): consumer groups with their members' current and target assignments.
 //!
 //! Source: KIP-848, `GroupCoordinatorService.consumerGroupDescribe`, `KafkaApis.handleConsumerGroupDescribe`.
 
@@ -16,7 +16,7 @@ use super::consumer_group_heartbeat::is_enabled;
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
-/// Asks the coordinators of the groups, each once.
+/// Queries each coordinator once, for all its groups.
 pub async fn handle(call: Call) -> Answer {
     let request: ConsumerGroupDescribeRequest<'_> = call.decode()?;
     let found = if is_enabled(&call.shard) {
@@ -55,7 +55,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&ConsumerGroupDescribeResponse { groups: described.collect(), ..Default::default() })
 }
 
-/// Whether the client may hear of all topics that members of the group have.
+/// Whether the client may describe all topics that the members subscribe to or are assigned.
 fn shows_topics(call: &Call, group: &DescribedGroup<'_>) -> bool {
     let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let assigned =

@@ -1,6 +1,8 @@
-//! ConsumerGroupHeartbeat (key 68): a member of a consumer group joins, reports what it owns, hears its assignment, leaves.
+//! ConsumerGroupHeartbeat (key 68): a member joins or leaves a consumer group, reports its partitions, and
+//! receives its assignment.
 //!
-//! Source: KIP-848, `GroupCoordinatorService.consumerGroupHeartbeat`, `KafkaApis.handleConsumerGroupHeartbeat`.
+//! Source: KIP-848, `GroupCoordinatorService.consumerGroupHeartbeat`,
+//! `KafkaApis.handleConsumerGroupHeartbeat`.
 
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
@@ -13,10 +15,9 @@ use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::shard::Shard;
 
-/// The feature that stands for this protocol.
+/// The feature that gates the KIP-848 protocol.
 const GROUP_VERSION: &str = "group.version";
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
     if !is_enabled(&call.shard) {
@@ -43,7 +44,7 @@ pub async fn handle(call: Call) -> Answer {
     }
 }
 
-/// Whether groups may use this protocol: by `group.coordinator.rebalance.protocols`, and by the level of the cluster's feature.
+/// Whether both `group.coordinator.rebalance.protocols` and the cluster's feature level enable this protocol.
 pub(crate) fn is_enabled(shard: &Shard) -> bool {
     let protocols = &shard.config().group_coordinator_rebalance_protocols.0;
     let level = shard.image().features().get(GROUP_VERSION).copied().unwrap_or(0);

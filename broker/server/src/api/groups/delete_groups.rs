@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42): groups without members go, with their offsets.
+//! DeleteGroups (key 42): deletes empty groups and their offsets.
 //!
 //! Source: KIP-229, `GroupCoordinatorService.deleteGroups`.
 
@@ -13,7 +13,7 @@ use protocol::messages::delete_groups::{DeletableGroupResult, DeleteGroupsReques
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// Asks the coordinator of each group, once even if it is named twice.
+/// Submits one deletion per distinct group to its coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: DeleteGroupsRequest<'_> = call.decode()?;
     let mut seen = BTreeSet::new();

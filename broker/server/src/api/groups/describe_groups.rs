@@ -11,7 +11,7 @@ use protocol::messages::describe_groups::{DescribeGroupsRequest, DescribeGroupsR
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
-/// Asks the coordinators of the groups, each once.
+/// Queries each coordinator once, for all its groups.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeGroupsRequest<'_> = call.decode()?;
     let version = call.version;

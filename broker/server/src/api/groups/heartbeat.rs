@@ -1,4 +1,4 @@
-//! Heartbeat (key 12): a member of a classic group is alive, and hears whether the group rebalances.
+//! Heartbeat (key 12): keeps a classic group member's session alive, and notifies it of a rebalance.
 //!
 //! Source: `GroupCoordinatorService.heartbeat`.
 
@@ -10,7 +10,6 @@ use protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: HeartbeatRequest<'_> = call.decode()?;
     if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
@@ -26,7 +25,8 @@ pub async fn handle(call: Call) -> Answer {
     let error = match heartbeat.await {
         Ok(GroupReply::Heartbeat(response)) => return call.respond(&response),
         Ok(other) => return Err(coordinate::mismatch(&call, &other)),
-        // As Kafka: the member is not to be troubled, its session begins when the group is there.
+        // As in Kafka, this is not an error for the member: its session timer starts once the group is
+        // loaded.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::NONE,
         Err(error) => error,
     };

@@ -1,7 +1,8 @@
-//! JoinGroup (key 11): a member enters a classic group, or takes part in its rebalance.
+//! JoinGroup (key 11): a member joins a classic group, or rejoins it during a rebalance.
 //!
-//! The answer comes when all members of the group are there; until then it keeps back the later answers of its connection, as in Kafka.
-//! Source: KIP-394 (member ids), KIP-345 (static members), KIP-800 (reasons), `GroupCoordinatorService.joinGroup`.
+//! The response is delayed until all members have joined. As in Kafka, it blocks later responses on the same
+//! connection. Source: KIP-394 (member ids), KIP-345 (static members), KIP-800 (reasons),
+//! `GroupCoordinatorService.joinGroup`.
 
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
@@ -14,7 +15,6 @@ use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 /// Before this version the name of the protocol was not nullable.
 const FIRST_VERSION_WITH_NULL_PROTOCOL: i16 = 7;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: JoinGroupRequest<'_> = call.decode()?;
     let failed = |error: ErrorCode| JoinGroupResponse {

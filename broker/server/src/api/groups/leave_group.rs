@@ -1,6 +1,8 @@
-//! LeaveGroup (key 13): members leave a classic group, or an administrator removes them; before version 3 one member by itself.
+//! LeaveGroup (key 13): members leave a classic group, or an administrator removes them. Before version 3, a
+//! request has a single member.
 //!
-//! Source: KIP-345, `GroupCoordinatorService.leaveGroup`, `LeaveGroupRequest.normalizedData`, `LeaveGroupResponse`.
+//! Source: KIP-345, `GroupCoordinatorService.leaveGroup`, `LeaveGroupRequest.normalizedData`,
+//! `LeaveGroupResponse`.
 
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
@@ -12,7 +14,6 @@ use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 /// From this version on several members may leave with one request.
 const FIRST_VERSION_WITH_MEMBERS: i16 = 3;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: LeaveGroupRequest<'_> = call.decode()?;
     if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
@@ -35,7 +36,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// The request in the form that it has since version 3.
+/// Converts a request to the batched form of version 3 and later.
 fn normalized(request: LeaveGroupRequest<'_>, version: i16) -> LeaveGroupRequest<'_> {
     if version >= FIRST_VERSION_WITH_MEMBERS {
         return request;
@@ -44,7 +45,7 @@ fn normalized(request: LeaveGroupRequest<'_>, version: i16) -> LeaveGroupRequest
     LeaveGroupRequest { members: vec![member], ..request }
 }
 
-/// Old versions have one error for the one member.
+/// Before version 3, the member's error is reported as the top-level error.
 fn for_version(response: LeaveGroupResponse<'static>, version: i16) -> LeaveGroupResponse<'static> {
     if version >= FIRST_VERSION_WITH_MEMBERS {
         return response;

@@ -1,4 +1,4 @@
-//! ListGroups (key 16): all groups, or those in some states (4+) or of some types (5+).
+//! ListGroups (key 16): all groups, optionally filtered by state (v4+) or type (v5+).
 //!
 //! Source: KIP-518, KIP-848, `GroupCoordinatorService.listGroups`.
 
@@ -10,7 +10,7 @@ use protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
-/// Asks all coordinators; one that is loading is the error of the whole answer, as in Kafka.
+/// Queries all local coordinators. As in Kafka, one that is still loading fails the whole request.
 pub async fn handle(call: Call) -> Answer {
     let _: ListGroupsRequest<'_> = call.decode()?;
     let request = CoordinatorRequest::of(&call);

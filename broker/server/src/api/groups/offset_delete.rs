@@ -1,6 +1,7 @@
-//! OffsetDelete (key 47): a group forgets offsets of topics that it does not read any more.
+//! OffsetDelete (key 47): deletes a group's committed offsets for topics that it no longer subscribes to.
 //!
-//! Partitions that do not exist are refused here, one by one. Source: KIP-496, `KafkaApis.handleOffsetDeleteRequest`.
+//! Unknown partitions are rejected individually, before the coordinator is called. Source: KIP-496,
+//! `KafkaApis.handleOffsetDeleteRequest`.
 
 use broker_engine::data::partitions;
 use coord::group::{GroupCoordinator, GroupReply};
@@ -16,7 +17,6 @@ use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::api::merge::merge_by_name;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: OffsetDeleteRequest<'_> = call.decode()?;
     if let Err(refused) = call.check(Operation::Delete, ResourceType::Group, &request.group_id) {
@@ -25,7 +25,7 @@ pub async fn handle(call: Call) -> Answer {
     let may_read = |topic: &str| call.check(Operation::Read, ResourceType::Topic, topic);
     let (known, refused) = split(&call.shard.image(), &request, may_read);
     if known.topics.is_empty() && !refused.is_empty() {
-        // As in Kafka, nobody hears of the group then.
+        // As in Kafka, the coordinator is not called in this case.
         return call.respond(&OffsetDeleteResponse { topics: refused, ..Default::default() });
     }
     let delete = coordinate::submit::<GroupCoordinator, _>(
@@ -51,7 +51,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// The request without partitions that do not exist or may not be read, and the refusal of those.
+/// Splits a request into its valid part and the error results for unknown or unauthorized partitions.
 fn split<'a>(
     image: &MetadataImage,
     request: &OffsetDeleteRequest<'a>,

@@ -1,7 +1,8 @@
-//! OffsetFetch (key 9): how far groups have read; several groups from version 8 on.
+//! OffsetFetch (key 9): the committed offsets of a group, or of several groups from version 8 on.
 //!
 //! Partitions without a committed offset get -1 and no error, whether they exist or not.
-//! Source: KIP-709 (several groups), KIP-447 (stable offsets), `KafkaApis.handleOffsetFetchRequest`, `OffsetFetchResponse`.
+//! Source: KIP-709 (several groups), KIP-447 (stable offsets), `KafkaApis.handleOffsetFetchRequest`,
+//! `OffsetFetchResponse`.
 
 use coord::group::GroupCoordinator;
 use coord::security::{Operation, ResourceType};
@@ -21,13 +22,12 @@ const FIRST_VERSION_WITH_GROUPS: i16 = 8;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 /// Before this version there was no error for the whole request.
 const FIRST_VERSION_WITH_ERROR: i16 = 2;
-/// From this version on clients know that an offset may be `UNSTABLE_OFFSET_COMMIT`: to be asked for again.
+/// From this version on, clients retry on `UNSTABLE_OFFSET_COMMIT`.
 const FIRST_VERSION_WITH_UNSTABLE: i16 = 7;
 const INVALID_OFFSET: i64 = -1;
-/// librdkafka's own word for "begin where the group has stood", `RD_KAFKA_OFFSET_STORED`.
+/// `RD_KAFKA_OFFSET_STORED`, librdkafka's sentinel for "start at the committed offset".
 const LIBRDKAFKA_OFFSET_STORED: i64 = -1000;
 
-/// Asks the coordinator of each group.
 pub async fn handle(call: Call) -> Answer {
     let request = in_groups(call.decode()?, call.version);
     let version = call.version;
@@ -56,7 +56,8 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&of_one_group(found, &request.groups[0], version))
 }
 
-/// What is found, without the offsets of topics of which the client may not know. Who asks for all topics does not hear of them.
+/// Hides the offsets of topics that the client may not describe. They get an error if requested explicitly,
+/// and are omitted from a request for all topics.
 fn only_described<'a>(
     call: &Call,
     asked: &OffsetFetchRequestGroup<'a>,
@@ -105,7 +106,7 @@ fn with_names<'a>(mut request: OffsetFetchRequest<'a>, names: &TopicNames) -> Of
     request
 }
 
-/// The request in the form that it has since version 8.
+/// Converts a request to the batched form of version 8 and later.
 fn in_groups(request: OffsetFetchRequest<'_>, version: i16) -> OffsetFetchRequest<'_> {
     if version >= FIRST_VERSION_WITH_GROUPS {
         return request;
@@ -122,7 +123,7 @@ fn in_groups(request: OffsetFetchRequest<'_>, version: i16) -> OffsetFetchReques
     OffsetFetchRequest { groups: vec![group], topics: None, ..request }
 }
 
-/// The answer in the form that it had before version 8.
+/// Converts a group's result to the response format before version 8.
 fn of_one_group<'a>(
     found: OffsetFetchResponseGroup<'a>,
     asked: &OffsetFetchRequestGroup<'a>,
@@ -130,7 +131,7 @@ fn of_one_group<'a>(
 ) -> OffsetFetchResponse<'a> {
     let mut topics = found.topics;
     if found.error_code != 0 && version < FIRST_VERSION_WITH_ERROR {
-        // There is no other place for the error.
+        // These versions have no top-level error code.
         let failed = |topic| failed_topic(topic, INVALID_OFFSET, found.error_code);
         topics = asked.topics.iter().flatten().map(failed).collect();
     }
@@ -150,12 +151,13 @@ fn of_one_group<'a>(
     OffsetFetchResponse { topics: topics.collect(), error_code: found.error_code, ..Default::default() }
 }
 
-/// The answer for a group whose coordinator has none.
+/// The result for a group that failed as a whole.
 ///
-/// A client looks at the error of the group, and at its partitions only without one. librdkafka looks at both: after an error that makes it look
-/// for the coordinator it asks again for those partitions only that are named as unstable, and never reads the others
-/// (<https://github.com/confluentinc/librdkafka/issues/5586>). If its assignment has changed meanwhile it takes the offset of the row, which
-/// must not be the one that stands for "none": it would begin at an end of the partition.
+/// Most clients ignore the partitions if the group has an error. librdkafka does not: after an error that
+/// triggers a coordinator lookup, it retries only the partitions that are marked unstable, and never consumes
+/// the others (<https://github.com/confluentinc/librdkafka/issues/5586>). If its assignment has changed in
+/// the meantime, it uses the returned offset. That must not be -1, which would reset it to the start or end
+/// of the partition.
 fn failed_group<'a>(
     group: &OffsetFetchRequestGroup<'a>,
     error: ErrorCode,
@@ -244,6 +246,6 @@ mod tests {
             assert_eq!(rows(error, 7), [(3, -1000, again), (1, -1000, again)]);
             assert_eq!(rows(error, 6), [], "clients of version 6 do not know the error");
         }
-        assert_eq!(rows(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 9), [], "who waits asks again by itself");
+        assert_eq!(rows(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, 9), [], "clients retry this error anyway");
     }
 }

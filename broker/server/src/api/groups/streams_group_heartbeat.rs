@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat (key 88): a member of a streams group joins, reports its tasks, gets its assignment, or leaves.
+//! StreamsGroupHeartbeat (key 88): a member of a streams group joins, reports its tasks, gets its assignment,
+//! or leaves.
 //!
 //! Source: KIP-1071, `KafkaApis.handleStreamsGroupHeartbeat`.
 
@@ -13,7 +14,8 @@ use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 use crate::shard::Shard;
 
-/// Asks the group's coordinator, and starts to create the internal topics that it names.
+/// Submits the heartbeat to the coordinator, and starts creating the internal topics that it reports as
+/// missing.
 pub async fn handle(call: Call) -> Answer {
     let request: StreamsGroupHeartbeatRequest<'_> = call.decode()?;
     if let Err(refusal) = check_enabled(&call.shard).and_then(|()| authorize(&call, &request)) {

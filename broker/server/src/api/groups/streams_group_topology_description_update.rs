@@ -1,5 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate (key 93, KIP-1331). Like Kafka without a plugin, this broker never asks for a description and
-//! rejects one that it gets.
+//! StreamsGroupTopologyDescriptionUpdate (key 93, KIP-1331). Like Kafka without a plugin, this broker never
+//! requests a topology description and rejects any that it receives.
 
 use coord::group::consumer::refusal::Refusal;
 use coord::security::{Operation, ResourceType};

@@ -1,4 +1,5 @@
-//! Creates the internal topics of a streams group with a CreateTopics request in the client's name, so that its ACLs and quotas apply.
+//! Creates the internal topics of a streams group with a CreateTopics request on behalf of the client, so
+//! that its ACLs and quotas apply.
 
 use std::error::Error;
 use std::rc::Rc;
@@ -20,7 +21,8 @@ use crate::shard::Shard;
 const LOGGER: &str = "broker::coordinators::groups";
 const CREATE_TOPICS_VERSION: i16 = 7;
 
-/// Creates the topics in a task that outlives the heartbeat, and reports the result to the group's coordinator.
+/// Creates the topics in a task that outlives the heartbeat, and reports the result to the group's
+/// coordinator.
 pub(super) fn spawn_creation(call: &Call, group_id: &str, topics: Vec<CreatableTopic<'static>>) {
     let (shard, session) = (Rc::clone(&call.shard), Session::clone(&call.session));
     let (client_id, group_id) = (call.client_id().into_owned(), group_id.to_owned());

@@ -1,7 +1,8 @@
-//! SyncGroup (key 14): a member of a classic group gets its assignment, the leader brings all of them.
+//! SyncGroup (key 14): the leader of a classic group submits the assignments, and each member receives its
+//! own.
 //!
-//! The answer comes when the leader has brought the assignments and they are durable. Source: KIP-559, `GroupCoordinatorService.syncGroup`,
-//! `KafkaApis.handleSyncGroupRequest`.
+//! The response is delayed until the leader's assignments are committed. Source: KIP-559,
+//! `GroupCoordinatorService.syncGroup`, `KafkaApis.handleSyncGroupRequest`.
 
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::security::{Operation, ResourceType};
@@ -11,10 +12,9 @@ use protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// From this version on the request says which protocol it is about.
+/// From this version on, the request includes the protocol type and name.
 const FIRST_VERSION_WITH_PROTOCOL: i16 = 5;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: SyncGroupRequest<'_> = call.decode()?;
     if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {

@@ -11,7 +11,7 @@ use protocol::messages::{CloneTopicRequest, CloneTopicResponse};
 
 use crate::api::call::{Answer, Call};
 
-/// Answers when the clone is in the metadata.
+/// Responds when the clone is in the metadata.
 pub async fn handle(call: Call) -> Answer {
     let request: CloneTopicRequest<'_> = call.decode()?;
     call.respond(&match clone(&call, &request).await {

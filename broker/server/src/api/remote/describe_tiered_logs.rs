@@ -11,7 +11,7 @@ use protocol::messages::describe_tiered_logs::{
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// Asks every shard.
+/// Collects the tiered logs that this broker leads from all shards.
 pub async fn handle(call: Call) -> Answer {
     let _: DescribeTieredLogsRequest<'_> = call.decode()?;
     let mut response = DescribeTieredLogsResponse::default();

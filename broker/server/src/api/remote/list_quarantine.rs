@@ -1,4 +1,4 @@
-//! ListQuarantine (key 20039): the objects in the bucket that the cluster does not know.
+//! ListQuarantine (key 20039): the objects in the bucket that the cluster does not reference.
 
 use broker_engine::remote::backup::Refusal;
 use broker_engine::remote::quarantine;

@@ -11,7 +11,7 @@ use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
 
 use crate::api::call::{Answer, Call};
 
-/// Answers when the restore has begun.
+/// Responds when the restore has started.
 pub async fn handle(call: Call) -> Answer {
     let request: RestoreClusterRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
@@ -38,7 +38,7 @@ async fn respond(
             ..Default::default()
         });
     };
-    // The chunks stay where they are, so it has to be the cluster's own bucket.
+    // A restore does not copy chunks, so the source must be the cluster's own bucket.
     let own = call.shard.config().remote_url.as_deref().unwrap_or("not set");
     if own.trim().trim_end_matches('/') != url.trim().trim_end_matches('/') {
         return Err(Refusal(

@@ -1,4 +1,4 @@
-//! RestoreTopic (key 20037): brings a topic back from a restore point.
+//! RestoreTopic (key 20037): restores a topic from a restore point.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use protocol::messages::restore_topic::{RestoreTopicRequest, RestoreTopicRespons
 
 use crate::api::call::{Answer, Call};
 
-/// Responds when the topic is in the metadata, or after a few seconds that it is not yet.
+/// Responds when the topic is in the metadata, or after a few seconds with `is_running`.
 pub async fn handle(call: Call) -> Answer {
     let request: RestoreTopicRequest<'_> = call.decode()?;
     call.respond(&respond(&call, &request).await.unwrap_or_else(|Refusal(code, message)| {
@@ -21,7 +21,7 @@ async fn respond(
     call: &Call,
     request: &RestoreTopicRequest<'_>,
 ) -> Result<RestoreTopicResponse<'static>, Refusal> {
-    // The ACLs of a name say nothing about who may read an earlier topic that had it.
+    // The current ACLs of a topic name do not apply to an earlier topic of the same name.
     call.check_cluster(Operation::Alter).map_err(super::denied)?;
     let options = TopicOptions {
         source: request.source.to_string(),

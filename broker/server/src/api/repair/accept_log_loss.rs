@@ -1,4 +1,4 @@
-//! AcceptLogLoss (key 20003): gives up on records that no replica has.
+//! AcceptLogLoss (key 20003): accepts the loss of records that no replica has.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use super::{Refusal, authorized_partition, error_fields, of_tiering};
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// Answers when the decision is durable on the leader.
+/// Responds when the decision is durable on the leader.
 pub async fn handle(call: Call) -> Answer {
     let request: AcceptLogLossRequest<'_> = call.decode()?;
     let accepted = async {

@@ -17,7 +17,7 @@ const MISSING: i8 = 0;
 const CORRUPT: i8 = 1;
 const LOST_END: i8 = 2;
 
-/// Asks all shards.
+/// Collects the damaged replicas from all shards.
 pub async fn handle(call: Call) -> Answer {
     let _: DescribeLogDamageRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Describe) {

@@ -14,7 +14,7 @@ use crate::api::call::Call;
 /// An error code with its message.
 type Refusal = (ErrorCode, String);
 
-/// The partition that an operator names, if the operator may alter the cluster.
+/// Checks for ALTER on the cluster, and resolves the partition.
 fn authorized_partition(call: &Call, topic: &str, partition: i32) -> Result<TopicIdPartition, Refusal> {
     call.check_cluster(Operation::Alter).map_err(|code| (code, String::new()))?;
     let (image, partition) = (call.shard.image(), PartitionId(partition));

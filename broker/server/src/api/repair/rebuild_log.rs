@@ -1,4 +1,5 @@
-//! RebuildLog (key 20007): fills the missing offsets of a tiered log from chunks that its manifest does not list.
+//! RebuildLog (key 20007): fills the missing offsets of a tiered log from chunks that its manifest does not
+//! list.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use storage::Offset;
 use super::{authorized_partition, error_fields, of_tiering};
 use crate::api::call::{Answer, Call};
 
-/// Responds with the result, or after a few seconds that there is none yet.
+/// Responds with the result, or after a few seconds with `is_running`.
 pub async fn handle(call: Call) -> Answer {
     let request: RebuildLogRequest<'_> = call.decode()?;
     let rebuilt = async {

@@ -1,5 +1,5 @@
-//! VerifyLog (key 20002): reads one segment of this broker's replica, and marks it for repair if it is corrupt. After the segments, the
-//! leader of a tiered log reads its chunks.
+//! VerifyLog (key 20002): reads one segment of this broker's replica, and marks it for repair if it is
+//! corrupt. After the segments, the leader of a tiered log reads its chunks.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ use crate::shard::Shard;
 /// Added to the offsets of chunks, so that they follow all segments.
 const CHUNKS: i64 = 1 << 62;
 
-/// Answers when the segment is verified.
+/// Responds when the segment is verified.
 pub async fn handle(call: Call) -> Answer {
     let request: VerifyLogRequest<'_> = call.decode()?;
     let verified = async {

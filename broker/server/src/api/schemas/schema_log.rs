@@ -17,10 +17,11 @@ use crate::api::call::{Answer, Call};
 use crate::api::coordinators::coordinator_topic::create_schemas_topic;
 use crate::shard::Shard;
 
-/// Callers retry, and would leave longer attempts behind.
+/// Short, because callers retry and abandoned attempts would accumulate.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// It shows all subjects, so it needs the permission that could grant access to them.
+/// The log reveals all subjects, so reading it requires ALTER on the cluster, which could grant access to
+/// them anyway.
 pub async fn handle(call: Call) -> Answer {
     let request: SchemaLogRequest<'_> = call.decode()?;
     let outcome = match call.check_cluster(Operation::Alter) {

@@ -1,4 +1,5 @@
-//! SchemaRegistry (key 20041): a request to the registry's REST API, with the connection's user. It needs no HTTP port.
+//! SchemaRegistry (key 20041): a request to the registry's REST API, with the connection's user. It needs no
+//! HTTP port.
 
 use std::sync::Arc;
 

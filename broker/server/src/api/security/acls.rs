@@ -1,4 +1,4 @@
-//! What the requests about access control lists have in common.
+//! Code shared by the ACL requests.
 
 use std::borrow::Cow;
 
@@ -9,10 +9,10 @@ use protocol::ErrorCode;
 
 use crate::api::call::Call;
 
-/// Kafka's number for "whatever it is" in filters.
+/// The wildcard value of the enum fields in a filter.
 const ANY: i8 = 1;
 
-/// Why lists cannot be looked at or changed by this client.
+/// Checks that an authorizer is enabled and that the client has `operation` on the cluster.
 pub(crate) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode, &'static str)> {
     if call.ask(|authority| authority.rules.is_none()) {
         return Err((
@@ -23,7 +23,7 @@ pub(crate) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode,
     call.check_cluster(operation).map_err(|refused| (refused, refused.message()))
 }
 
-/// A filter as requests have it.
+/// An ACL filter in wire format.
 pub(crate) struct WireFilter<'a> {
     pub resource_type: i8,
     pub resource_name: &'a Option<Cow<'a, str>>,

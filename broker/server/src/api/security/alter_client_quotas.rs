@@ -1,4 +1,4 @@
-//! AlterClientQuotas (key 49): quotas of users, client ids and addresses are set and removed (KIP-546).
+//! AlterClientQuotas (key 49): sets and removes the quotas of users, client ids and IP addresses (KIP-546).
 //!
 //! Source: `ClientQuotaControlManager.alterClientQuotas`.
 
@@ -16,7 +16,7 @@ use protocol::messages::alter_client_quotas::{
 
 use crate::api::call::{Answer, Call};
 
-/// Changes the quotas, or only checks; each entity has its own outcome.
+/// Each entity succeeds or fails independently.
 pub async fn handle(call: Call) -> Answer {
     let request: AlterClientQuotasRequest<'_> = call.decode()?;
     let failed = |error: ErrorCode, message: &str| {

@@ -1,4 +1,5 @@
-//! AlterUserScramCredentials (key 51): users get passwords, or lose them (KIP-554). Clients salt them, and what is kept cannot be turned back into either.
+//! AlterUserScramCredentials (key 51): sets and deletes SCRAM credentials (KIP-554). Clients send salted
+//! passwords. The stored keys reveal neither the password nor its salted form.
 //!
 //! Source: `ScramControlManager.alterCredentials`.
 
@@ -14,7 +15,7 @@ use protocol::sasl::scram::Mechanism;
 
 use crate::api::call::{Answer, Call};
 
-/// Changes the passwords; each user has its own outcome.
+/// Each user succeeds or fails independently.
 pub async fn handle(call: Call) -> Answer {
     let request: AlterUserScramCredentialsRequest<'_> = call.decode()?;
     let failed = |error: ErrorCode, message: &str| {
@@ -48,7 +49,7 @@ pub async fn handle(call: Call) -> Answer {
 }
 
 fn upsertion(upsertion: &ScramCredentialUpsertion<'_>) -> AlterCredential {
-    // Of an unknown mechanism the controller says so.
+    // The controller rejects an unknown mechanism, so the fallback is never stored.
     let mechanism = Mechanism::from_wire(upsertion.mechanism).unwrap_or(Mechanism::Sha256);
     AlterCredential {
         user: upsertion.name.to_string(),

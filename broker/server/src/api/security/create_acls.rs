@@ -1,4 +1,4 @@
-//! CreateAcls (key 30): entries are added to access control lists; one that is there already is a success.
+//! CreateAcls (key 30): adds ACL bindings. Adding an existing one succeeds.
 //!
 //! Source: `AclApis.handleCreateAcls`, `AclControlManager.createAcls`.
 
@@ -13,7 +13,6 @@ use protocol::messages::create_acls::{
 use super::acls;
 use crate::api::call::{Answer, Call};
 
-/// Adds the entries.
 pub async fn handle(call: Call) -> Answer {
     let request: CreateAclsRequest<'_> = call.decode()?;
     let failed = |error: ErrorCode, message: &str| {

@@ -1,4 +1,5 @@
-//! CreateDelegationToken (key 38): a password for the programs that work for somebody, good for days (KIP-48, KIP-373).
+//! CreateDelegationToken (key 38): issues a temporary credential with which programs act on behalf of its
+//! owner (KIP-48, KIP-373).
 //!
 //! Source: `KafkaApis.handleCreateTokenRequest`, `DelegationTokenControlManager.createDelegationToken`.
 
@@ -13,7 +14,6 @@ use super::tokens;
 use crate::access::tokens::secret_of;
 use crate::api::call::{Answer, Call};
 
-/// Makes the token.
 pub async fn handle(call: Call) -> Answer {
     let request: CreateDelegationTokenRequest<'_> = call.decode()?;
     match create(&call, &request).await {

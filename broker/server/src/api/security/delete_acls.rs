@@ -1,4 +1,4 @@
-//! DeleteAcls (key 31): the entries of access control lists that filters find are removed.
+//! DeleteAcls (key 31): removes the ACL bindings that match the filters.
 //!
 //! Source: `AclApis.handleDeleteAcls`, `AclControlManager.deleteAcls`.
 
@@ -12,7 +12,7 @@ use protocol::messages::delete_acls::{
 use super::acls::{self, WireFilter};
 use crate::api::call::{Answer, Call};
 
-/// Removes the entries; each filter has its own outcome.
+/// Each filter succeeds or fails independently.
 pub async fn handle(call: Call) -> Answer {
     let request: DeleteAclsRequest<'_> = call.decode()?;
     let failed = |error: ErrorCode, message: String| DeleteAclsFilterResult {

@@ -1,4 +1,4 @@
-//! DescribeAcls (key 29): the entries of access control lists that a filter finds, by resource.
+//! DescribeAcls (key 29): the ACL bindings that match a filter, grouped by resource.
 //!
 //! Source: `AclApis.handleDescribeAcls`.
 
@@ -10,7 +10,7 @@ use protocol::messages::describe_acls::{
 use super::acls::{self, WireFilter};
 use crate::api::call::{Answer, Call};
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeAclsRequest<'_> = call.decode()?;
     let filter = WireFilter {
@@ -51,7 +51,7 @@ pub async fn handle(call: Call) -> Answer {
                 ..Default::default()
             });
         }
-        resources.last_mut().expect("it was there a moment ago").acls.push(AclDescription {
+        resources.last_mut().expect("a resource was pushed above").acls.push(AclDescription {
             principal: entry.principal.as_str().into(),
             host: entry.host.as_str().into(),
             operation: entry.operation.wire(),

@@ -1,4 +1,5 @@
-//! DescribeClientQuotas (key 48): the quotas of users, client ids and addresses that a filter finds (KIP-546).
+//! DescribeClientQuotas (key 48): the quotas of the users, client ids and IP addresses that match a filter
+//! (KIP-546).
 //!
 //! Source: `ClientQuotasImage.describe`.
 
@@ -17,16 +18,16 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
-/// What one part of an entity has to be.
+/// A filter on one component of a quota entity.
 #[derive(Debug, PartialEq, Eq)]
 enum Wanted<'a> {
-    /// This name, or the default.
+    /// Matches this name, or the default entity if `None`.
     Exactly(Option<&'a str>),
-    /// Whatever it is.
+    /// Matches any entity that has the component.
     There,
 }
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeClientQuotasRequest<'_> = call.decode()?;
     let allowed = call.check_cluster(Operation::DescribeConfigs);

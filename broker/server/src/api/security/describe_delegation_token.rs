@@ -1,4 +1,5 @@
-//! DescribeDelegationToken (key 41): the tokens that somebody may see: his own, and those that he has rights for (KIP-48, KIP-373).
+//! DescribeDelegationToken (key 41): the client's own tokens, and those that it is authorized to describe
+//! (KIP-48, KIP-373).
 //!
 //! Source: `KafkaApis.handleDescribeTokensRequest`, `DelegationTokenManager.filterToken`.
 
@@ -13,7 +14,7 @@ use super::tokens;
 use crate::access::tokens::secret_of;
 use crate::api::call::{Answer, Call};
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeDelegationTokenRequest<'_> = call.decode()?;
     let refused =

@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials (key 50): which users there are, and by which mechanisms they log in (KIP-554). Passwords are not told, nor what is kept of them.
+//! DescribeUserScramCredentials (key 50): the SCRAM users with their mechanisms and iteration counts
+//! (KIP-554). Salts and keys are never returned.
 //!
 //! Source: `ScramImage.describe`.
 
@@ -13,7 +14,7 @@ use protocol::messages::describe_user_scram_credentials::{
 
 use crate::api::call::{Answer, Call};
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeUserScramCredentialsRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Describe) {
@@ -25,7 +26,7 @@ pub async fn handle(call: Call) -> Answer {
     }
     let image = call.shard.image();
     let credentials = &image.security().credentials;
-    // How often each user is asked for.
+    // The number of times that each user occurs in the request.
     let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
     match &request.users {
         Some(users) if !users.is_empty() => {

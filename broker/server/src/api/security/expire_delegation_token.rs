@@ -1,4 +1,5 @@
-//! ExpireDelegationToken (key 40): a token ends earlier, or at once (KIP-48).
+//! ExpireDelegationToken (key 40): changes a token's expiry time, or removes the token if the period is
+//! negative (KIP-48).
 //!
 //! Source: `DelegationTokenControlManager.expireDelegationToken`.
 
@@ -8,7 +9,6 @@ use protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResp
 use super::tokens;
 use crate::api::call::{Answer, Call};
 
-/// Changes the token's end.
 pub async fn handle(call: Call) -> Answer {
     let request: ExpireDelegationTokenRequest<'_> = call.decode()?;
     let changed = tokens::alter(&call, &request.hmac, |now_ms| match request.expiry_time_period_ms {

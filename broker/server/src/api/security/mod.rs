@@ -1,4 +1,5 @@
-//! Requests about SASL, ACLs, SCRAM credentials, delegation tokens and quotas. `acls` and `tokens` have what their handlers share.
+//! Requests about SASL, ACLs, SCRAM credentials, delegation tokens and quotas. `acls` and `tokens` have the
+//! shared code.
 
 pub(crate) mod acls;
 pub(crate) mod alter_client_quotas;

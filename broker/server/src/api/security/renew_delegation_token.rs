@@ -1,4 +1,4 @@
-//! RenewDelegationToken (key 39): a token is good for longer, as far as it can be (KIP-48).
+//! RenewDelegationToken (key 39): extends a token's expiry time, up to its maximum lifetime (KIP-48).
 //!
 //! Source: `DelegationTokenControlManager.renewDelegationToken`.
 
@@ -8,7 +8,6 @@ use protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenRespon
 use super::tokens;
 use crate::api::call::{Answer, Call};
 
-/// Renews the token.
 pub async fn handle(call: Call) -> Answer {
     let request: RenewDelegationTokenRequest<'_> = call.decode()?;
     let longest_ms = call.shard.config().delegation_token_expiry_time_ms;

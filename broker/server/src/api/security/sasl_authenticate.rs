@@ -1,4 +1,4 @@
-//! SaslAuthenticate (key 36): the messages by which a client says who it is.
+//! SaslAuthenticate (key 36): carries the messages of a SASL exchange.
 //!
 //! Source: KIP-152, KIP-368, `SaslServerAuthenticator.handleSaslToken`.
 
@@ -13,7 +13,6 @@ use crate::api::call::{Answer, Call, Refusal};
 use crate::net::{Connection, DispatchOutcome};
 use crate::shard::Shard;
 
-/// Goes on with the login.
 pub async fn handle(call: Call) -> Answer {
     let request: SaslAuthenticateRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {
@@ -42,7 +41,8 @@ pub async fn handle(call: Call) -> Answer {
     }
 }
 
-/// The same for messages without headers, as after version 0 of SaslHandshake: there is no place for an error but the end of the connection.
+/// Handles a raw SASL message, as sent after SaslHandshake v0. That format has no error field, so a failure
+/// only closes the connection.
 pub async fn answer_raw(shard: Rc<Shard>, connection: Rc<Connection>, message: Bytes) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
         // GSSAPI ends with the client's message.

@@ -1,4 +1,4 @@
-//! SaslHandshake (key 17): a client names the mechanism by which it will say who it is.
+//! SaslHandshake (key 17): selects the SASL mechanism and starts the exchange.
 //!
 //! Source: KIP-43, KIP-152, `SaslServerAuthenticator.handleHandshakeRequest`.
 
@@ -12,7 +12,6 @@ use crate::net::DispatchOutcome;
 /// Before this version the mechanism's messages follow without headers.
 const FIRST_VERSION_WITH_AUTHENTICATE: i16 = 1;
 
-/// Begins the login.
 pub async fn handle(call: Call) -> Answer {
     let request: SaslHandshakeRequest<'_> = call.decode()?;
     let Some(connection) = &call.connection else {

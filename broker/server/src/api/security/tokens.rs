@@ -1,4 +1,4 @@
-//! What the requests about delegation tokens have in common (KIP-48).
+//! Code shared by the delegation token requests (KIP-48).
 
 use broker_engine::controller;
 use broker_runtime::clock::wall_clock_ms;
@@ -11,8 +11,8 @@ use protocol::ErrorCode;
 use crate::access::{login, tokens};
 use crate::api::call::Call;
 
-/// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a deleted user stays open, but must not
-/// obtain a new credential.
+/// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a
+/// deleted user stays open, but must not obtain a new credential.
 pub fn is_allowed(call: &Call) -> bool {
     call.session.may_have_tokens
         && call
@@ -21,7 +21,7 @@ pub fn is_allowed(call: &Call) -> bool {
             .is_none_or(|connection| !login::is_of_deleted_user(&call.shard, connection))
 }
 
-/// The key by which tokens are made, if the client may manage them.
+/// Returns the key from which token secrets are derived, if the client may manage tokens.
 pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
     if !is_allowed(call) {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
@@ -29,14 +29,14 @@ pub fn key(call: &Call) -> Result<&Secret, ErrorCode> {
     call.shard.broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
-/// A principal as requests about tokens name it.
+/// Parses a principal of a token request. Only the type `User` is valid.
 pub fn principal(kind: &str, name: &str) -> Result<Principal, ErrorCode> {
     let known = Principal::parse(&format!("{kind}:{name}")).filter(|principal| principal.kind() == USER);
     known.ok_or(ErrorCode::INVALID_PRINCIPAL_TYPE)
 }
 
-/// Changes the token that has this secret, `change` knowing the time. Returns what both requests answer: the error's code, and until when the token is
-/// good then (-1 after an error).
+/// Renews or expires the token with this secret. `change` receives the current time in ms. Returns the error
+/// code and the new expiry time, which is -1 after an error.
 pub async fn alter(call: &Call, secret: &[u8], change: impl FnOnce(i64) -> TokenChange) -> (i16, i64) {
     try_alter(call, secret, change)
         .await

@@ -18,7 +18,7 @@ use super::access::{self, error_fields};
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// Resets all valid partitions at once.
+/// Resets all valid partitions in one coordinator operation.
 pub async fn handle(call: Call) -> Answer {
     let request: AlterShareGroupOffsetsRequest<'_> = call.decode()?;
     let failed = |Refusal { code, message }| {

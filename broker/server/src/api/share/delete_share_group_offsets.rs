@@ -1,4 +1,4 @@
-//! DeleteShareGroupOffsets (key 92): a group without members forgets some topics.
+//! DeleteShareGroupOffsets (key 92): deletes an empty share group's offsets for the given topics.
 
 use broker_engine::data::partitions::TopicName;
 use coord::group::consumer::refusal::Refusal;
@@ -14,7 +14,6 @@ use super::access::{self, error_fields};
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: DeleteShareGroupOffsetsRequest<'_> = call.decode()?;
     let failed = |Refusal { code, message }| {

@@ -8,7 +8,6 @@ use super::access;
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest, Patience};
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: ShareGroupHeartbeatRequest<'_> = call.decode()?;
     let reply = async {

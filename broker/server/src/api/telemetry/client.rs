@@ -12,7 +12,7 @@ use crate::client_metrics::InstanceInfo;
 /// Longer client ids and principals are truncated in labels.
 const LABEL_BYTES_MAX: usize = 256;
 
-/// What the subscriptions ask of the instance `id`.
+/// The metrics that the matching subscriptions request from client instance `id`.
 pub(super) fn requested(call: &Call, id: Uuid) -> Requested {
     let (software_name, software_version) = software(call);
     let port = call.connection.as_ref().map_or(0, |connection| connection.peer.port());
@@ -21,7 +21,7 @@ pub(super) fn requested(call: &Call, id: Uuid) -> Requested {
     call.shard.metrics_subscriptions.borrow_mut().requested_of(&call.shard.image(), &client)
 }
 
-/// What operators see of the instance `id`.
+/// The labels that identify client instance `id` to operators.
 pub(super) fn info(call: &Call, id: Uuid) -> InstanceInfo {
     let label = |text: &str| text[..text.floor_char_boundary(LABEL_BYTES_MAX)].to_owned();
     let (name, version) = software(call);

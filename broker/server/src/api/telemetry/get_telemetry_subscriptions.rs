@@ -1,4 +1,4 @@
-//! GetTelemetrySubscriptions (key 71): which metrics a client shall push, and how often.
+//! GetTelemetrySubscriptions (key 71): which metrics a client should push, and how often.
 
 use broker_runtime::random_bits;
 use coord::metadata::DecideContext;
@@ -12,7 +12,7 @@ use crate::api::call::{Answer, Call};
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
-/// Responds from this shard's image, and keeps nothing about the client.
+/// Responds from this shard's image, and stores no state for the client.
 pub async fn handle(call: Call) -> Answer {
     let request: GetTelemetrySubscriptionsRequest<'_> = call.decode()?;
     let client_instance_id = match request.client_instance_id {

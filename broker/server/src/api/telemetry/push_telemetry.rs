@@ -11,7 +11,7 @@ use super::client;
 use crate::api::call::{Answer, Call};
 use crate::client_metrics::Push;
 
-/// Validates the request, and has the admin thread decode its payload.
+/// Validates the request, and passes its payload to the admin thread for decoding.
 pub async fn handle(call: Call) -> Answer {
     let request: PushTelemetryRequest<'_> = call.decode()?;
     let error = push(&call, &request).await.err().unwrap_or(ErrorCode::NONE);
@@ -33,7 +33,7 @@ async fn push(call: &Call, request: &PushTelemetryRequest<'_>) -> Result<(), Err
     if request.metrics.len() > call.shard.config().telemetry_max_bytes.unsigned_abs() as usize {
         return Err(ErrorCode::TELEMETRY_TOO_LARGE);
     }
-    // Without a subscription, clients cannot make the broker keep anything.
+    // Without a subscription, clients cannot make the broker store anything.
     if requested.prefixes.is_empty() {
         return Ok(());
     }

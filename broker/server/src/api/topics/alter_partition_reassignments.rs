@@ -1,5 +1,7 @@
-//! AlterPartitionReassignments (key 45): partitions shall move to other brokers (KIP-455, KIP-860). Source:
-//! `ReplicationControlManager.alterPartitionReassignments`.
+//! AlterPartitionReassignments (key 45): starts or cancels moves of partitions between brokers (KIP-455,
+//! KIP-860).
+//!
+//! Source: `ReplicationControlManager.alterPartitionReassignments`.
 
 use std::borrow::Cow;
 
@@ -15,7 +17,7 @@ use protocol::messages::alter_partition_reassignments::{
 
 use crate::api::call::{Answer, Call};
 
-/// Has the controller decide on all of them at once.
+/// Submits all reassignments as one controller command.
 pub async fn handle(call: Call) -> Answer {
     let request: AlterPartitionReassignmentsRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Alter) {
@@ -66,7 +68,7 @@ fn reassignment(partition: &ReassignablePartition<'_>) -> Reassignment {
 fn row(partition: PartitionId, outcome: Result<(), CoordError>) -> ReassignablePartitionResponse<'static> {
     let (error_code, error_message) = match outcome {
         Ok(()) => (0, None),
-        // Kafka gives no text here.
+        // Kafka sends no message for this error.
         Err(error @ CoordError::NoReassignmentInProgress) => (error.code().code(), None),
         Err(error) => (error.code().code(), Some(Cow::Owned(error.to_string()))),
     };

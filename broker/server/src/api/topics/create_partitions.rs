@@ -1,6 +1,7 @@
-//! CreatePartitions (key 37): a topic grows (KIP-195).
+//! CreatePartitions (key 37): adds partitions to topics (KIP-195).
 //!
-//! Answered when every shard has the new partitions. Source: `ControllerApis.createPartitions`, `ReplicationControlManager.createPartitions`.
+//! Responds when every shard has the new partitions. Source: `ControllerApis.createPartitions`,
+//! `ReplicationControlManager.createPartitions`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -17,17 +18,16 @@ use protocol::messages::create_partitions::{
 
 use crate::api::call::{Answer, Call};
 
-/// Since this version who changes too much is refused (KIP-599).
+/// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
-/// Adds the partitions, or only checks.
 pub async fn handle(call: Call) -> Answer {
     let mut request: CreatePartitionsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
     let mut commands: Vec<CreatePartitions> = request.topics.iter().map(command).collect();
     let mut response = CreatePartitionsResponse::default();
     if let Some(quota) = call.mutation_quota(FIRST_VERSION_WITH_STRICT_QUOTA) {
-        // Only valid commands are charged, and only charged ones are carried out.
+        // Only valid commands are charged, and only charged ones are executed.
         response.results = create(&call, commands.clone(), true).await;
         response.results.retain(|result| result.error_code != 0);
         let invalid: HashSet<&str> = response.results.iter().map(|result| &*result.name).collect();
@@ -76,7 +76,7 @@ async fn create(
             .into_iter()
             .map(|(name, outcome)| match outcome {
                 Ok(()) => result(name, ErrorCode::NONE, None),
-                // Kafka gives no text here.
+                // Kafka sends no message for this error.
                 Err(CoordError::UnknownTopicOrPartition) => {
                     result(name, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)
                 }

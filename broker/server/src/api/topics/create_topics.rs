@@ -1,7 +1,8 @@
 //! CreateTopics (key 19).
 //!
-//! The answer is given when the topics are in the metadata log and every shard has their partitions. Rules and messages are those of
-//! `coord::metadata::decide`; this file translates. Source: `ControllerApis.createTopics`.
+//! Responds when the topics are in the metadata log and every shard has their partitions. Validation and
+//! error messages are in `coord::metadata::decide`; this module converts to and from the wire format. Source:
+//! `ControllerApis.createTopics`.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -20,10 +21,10 @@ use protocol::messages::create_topics::{
 
 use crate::api::call::{Answer, Call};
 
-/// Since this version who changes too much is refused (KIP-599); clients before it would take that for the end.
+/// From this version on, requests over the controller mutation quota are rejected (KIP-599). Older clients
+/// would treat the error as fatal.
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 
-/// Creates the topics, or only checks them.
 pub async fn handle(call: Call) -> Answer {
     let mut request: CreateTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
@@ -100,7 +101,7 @@ async fn create(
                 Err(error) => failed_result(name, error.code(), error.to_string()),
             })
             .collect(),
-        // The whole request failed: each topic says so.
+        // There is no top-level error, so each topic reports it.
         Err(error) => {
             names.into_iter().map(|name| failed_result(name, error.code(), error.to_string())).collect()
         }

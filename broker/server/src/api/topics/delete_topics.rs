@@ -17,10 +17,9 @@ use uuid::Uuid;
 
 use crate::api::call::{Answer, Call};
 
-/// Since this version who changes too much is refused (KIP-599).
+/// From this version on, requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
-/// Deletes the topics.
 pub async fn handle(call: Call) -> Answer {
     let mut request: DeleteTopicsRequest<'_> = call.decode()?;
     let denied = take_denied(&call, &mut request);
@@ -56,14 +55,15 @@ pub async fn handle(call: Call) -> Answer {
         }
     } else {
         let error = CoordError::TopicDeletionDisabled;
-        // Clients before version 3 do not know the right code.
+        // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
         let code = if call.version < 3 { ErrorCode::INVALID_REQUEST } else { error.code() };
         responses.extend(selectors.iter().map(|selector| failed(selector, code, error.to_string())));
     }
     call.respond(&DeleteTopicsResponse { responses, ..Default::default() })
 }
 
-/// The selectors whose deletion would succeed, and the number of partitions of each. The errors of the others go to `responses`.
+/// The selectors whose deletion would succeed, and the number of partitions of each. The errors of the others
+/// go to `responses`.
 fn validate(
     image: &MetadataImage,
     selectors: &[TopicSelector],
@@ -113,7 +113,8 @@ pub(crate) fn complete(
     }
 }
 
-/// Refuses what the client may not delete. By id it hears the topic's name only if it may know of it.
+/// Authorizes a deletion. The error for a topic id includes the name only if the client may describe the
+/// topic.
 fn authorized(
     call: &Call,
     image: &MetadataImage,
@@ -143,7 +144,7 @@ fn authorized(
         let text = format!("{name} cannot be deleted: the schema ids in records would lose their meaning.");
         return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
-    // Its deletion would remove every znode, whatever the znodes' own ACLs say.
+    // Deleting this topic would remove every znode, regardless of the znodes' own ACLs.
     if name == ZNODES_TOPIC && !is_super_user(call) {
         let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");
         return Err(failed(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
@@ -173,7 +174,7 @@ fn is_super_user(call: &Call) -> bool {
     call.ask(|authority| authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal)))
 }
 
-/// What is to be deleted, and the answers about topics that are not named as they have to be.
+/// Returns the topics to delete, and the errors for entries that have both a name and an id, or neither.
 fn selectors(request: &DeleteTopicsRequest<'_>) -> (Vec<TopicSelector>, Vec<DeletableTopicResult<'static>>) {
     let mut selectors: Vec<_> =
         request.topic_names.iter().map(|name| TopicSelector::Name(name.to_string())).collect();

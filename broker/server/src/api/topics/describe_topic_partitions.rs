@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (key 75): topics in pages (KIP-966).
+//! DescribeTopicPartitions (key 75): paginated topic metadata (KIP-966).
 //!
 //! Source: `DescribeTopicPartitionsRequestHandler`, `KRaftMetadataCache.describeTopicResponse`.
 
@@ -18,10 +18,10 @@ use protocol::messages::describe_topic_partitions::{
 use super::metadata::{OPERATIONS_NOT_ASKED, offline_replicas};
 use crate::api::call::{Answer, Call};
 
-/// Partitions in one answer (Kafka's `max.request.partition.size.limit`).
+/// The limit on partitions per response (Kafka's `max.request.partition.size.limit`).
 const MAX_PARTITIONS: i32 = 2000;
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeTopicPartitionsRequest<'_> = call.decode()?;
     call.respond(&response(&call, &call.shard.image(), &request))
@@ -70,7 +70,7 @@ fn response<'a>(
     page.response
 }
 
-/// An answer that grows until it is full.
+/// Builds a response up to the partition limit.
 struct Page<'a> {
     call: &'a Call,
     image: &'a MetadataImage,
@@ -83,7 +83,7 @@ impl<'a> Page<'a> {
         self.call.shows(Operation::Describe, ResourceType::Topic, topic)
     }
 
-    /// Adds partitions of a topic from `first` on; false if the page ends here.
+    /// Adds a topic's partitions, starting at index `first`. Returns false if the page is full.
     fn add(&mut self, topic: &'a TopicImage, first: usize) -> bool {
         if self.room == 0 {
             return self.end(&topic.name, 0);
@@ -145,7 +145,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// The error of a topic that is not there.
+/// The error for a topic that does not exist.
 fn unknown(name: &str) -> ErrorCode {
     names::validate(name).map_or_else(|error| error.code(), |()| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }

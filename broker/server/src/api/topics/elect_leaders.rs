@@ -1,4 +1,4 @@
-//! ElectLeaders (key 43): the preferred replica, or any, shall lead (KIP-183, KIP-460).
+//! ElectLeaders (key 43): triggers preferred or unclean leader elections (KIP-183, KIP-460).
 //!
 //! Source: `ReplicationControlManager.electLeaders`.
 
@@ -20,7 +20,7 @@ use crate::api::call::{Answer, Call};
 /// Before this version there was no error for the whole request.
 const FIRST_VERSION_WITH_ERROR: i16 = 1;
 
-/// Has the controller decide on all of them at once.
+/// Submits all elections as one controller command.
 pub async fn handle(call: Call) -> Answer {
     let request: ElectLeadersRequest<'_> = call.decode()?;
     let refuse = |error: ErrorCode, message: &str| {
@@ -40,7 +40,7 @@ pub async fn handle(call: Call) -> Answer {
         Ok(outcomes) => outcomes,
         Err(error) => return refuse(error.code(), &error.to_string()),
     };
-    // Where all partitions are meant, those that need no election are not told of.
+    // A request for all partitions omits those that need no election from the response.
     let tells_all = request.topic_partitions.is_some();
     let is_told =
         |outcome: &Result<(), CoordError>| tells_all || *outcome != Err(CoordError::ElectionNotNeeded);
@@ -50,14 +50,14 @@ pub async fn handle(call: Call) -> Answer {
             results.push(ReplicaElectionResult { topic: Cow::Borrowed(topic), ..Default::default() });
         }
         if is_told(&outcome) {
-            let last = results.last_mut().expect("it was there a moment ago");
+            let last = results.last_mut().expect("a result was pushed above");
             last.partition_result.push(row(partition.0, outcome));
         }
     }
     call.respond(&ElectLeadersResponse { replica_election_results: results, ..Default::default() })
 }
 
-/// The partitions that the request names; all if it names none.
+/// The requested partitions, or all partitions if the list is null.
 fn asked(image: &MetadataImage, request: &ElectLeadersRequest<'_>) -> Vec<(String, PartitionId)> {
     match &request.topic_partitions {
         Some(topics) => topics
@@ -75,7 +75,7 @@ fn asked(image: &MetadataImage, request: &ElectLeadersRequest<'_>) -> Vec<(Strin
     }
 }
 
-/// All partitions that the request names are refused for the same reason.
+/// A response with the same error for every requested partition.
 fn refused<'a>(
     request: &'a ElectLeadersRequest<'_>,
     error: ErrorCode,

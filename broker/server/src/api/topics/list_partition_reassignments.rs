@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (key 46): which partitions are on their way to other brokers (KIP-455).
+//! ListPartitionReassignments (key 46): the reassignments in progress (KIP-455).
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use protocol::messages::list_partition_reassignments::{
 
 use crate::api::call::{Answer, Call};
 
-/// Answers from this shard's image.
+/// Responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: ListPartitionReassignmentsRequest<'_> = call.decode()?;
     if let Err(refused) = call.check_cluster(Operation::Describe) {
@@ -54,7 +54,7 @@ fn under_way<'a>(
             removing_replicas: ids(&state.removing_replicas),
             ..Default::default()
         };
-        // They come in the order of their topics.
+        // The reassignments are ordered by topic.
         match topics.last_mut().filter(|last| last.name == *topic.name) {
             Some(last) => last.partitions.push(row),
             None => topics.push(OngoingTopicReassignment {

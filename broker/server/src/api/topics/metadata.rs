@@ -1,7 +1,7 @@
-//! Metadata (key 3): brokers, topics, partitions and their leaders; creates missing topics on the way.
+//! Metadata (key 3): brokers, topics, partitions and their leaders, with auto-creation of topics.
 //!
-//! A missing topic that may be created is created before the answer, which then has it. (Kafka answers UNKNOWN_TOPIC_OR_PARTITION and
-//! creates it behind the scenes; clients come again either way.) Source: `KafkaApis.handleTopicMetadataRequest`.
+//! An auto-created topic is included in the response. Kafka instead returns UNKNOWN_TOPIC_OR_PARTITION, which
+//! clients retry, and creates the topic asynchronously. Source: `KafkaApis.handleTopicMetadataRequest`.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -24,10 +24,10 @@ use crate::api::call::{Answer, Call};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
-/// What stands in the place of allowed operations when nobody asked.
+/// The value of an authorized operations field that was not requested.
 pub(crate) const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
-/// What the client may do with the cluster, if it asks and may know.
+/// The client's authorized operations on the cluster, if requested. Empty without DESCRIBE on the cluster.
 pub(crate) fn cluster_operations(call: &Call, is_asked: bool) -> i32 {
     match is_asked {
         false => OPERATIONS_NOT_ASKED,
@@ -38,7 +38,7 @@ pub(crate) fn cluster_operations(call: &Call, is_asked: bool) -> i32 {
     }
 }
 
-/// Answers from this shard's image, after creating what is missing and may be created.
+/// Auto-creates missing topics, then responds from this shard's image.
 pub async fn handle(call: Call) -> Answer {
     let request: MetadataRequest<'_> = call.decode()?;
     if asks_by_id_too_early(&request, call.version) {
@@ -54,7 +54,8 @@ pub async fn handle(call: Call) -> Answer {
                 false
             }
         });
-        // Topics over the quota stay unknown, so the client asks again. Its connection carries records too, and is not paused.
+        // Topics over the quota stay unknown, so the client retries. Its connection also carries records, and
+        // is not throttled.
         if let Some(quota) = call.mutation_quota(0) {
             let partitions = call.shard.config().num_partitions.unsigned_abs() as usize;
             let admission = quota.charge(&call.shard, vec![partitions; missing.len()]).await;
@@ -69,7 +70,8 @@ pub async fn handle(call: Call) -> Answer {
     let asked = Asked { call: &call, image: &image, request: &request, failures: &failures };
     let answer = call.respond(&asked.response(controller_id))?;
     Ok(match answer {
-        // It may be old news. Clients prefer to ask whoever has least to do, which is nobody as much as a broker that is cut off: without the connection they ask another next.
+        // The metadata may be stale. Clients query the least loaded broker, which an isolated one tends to
+        // be. Closing the connection makes them try another.
         DispatchOutcome::Respond(segments) if is_cut_off(&call.shard, &image) => {
             let why = "this broker cannot reach any other broker or the active controller".to_owned();
             DispatchOutcome::RespondAndClose(segments, why)
@@ -78,7 +80,7 @@ pub async fn handle(call: Call) -> Answer {
     })
 }
 
-/// Who asks for a topic that is not there needs the right to know of it, and to create it there or anywhere.
+/// Auto-creation requires DESCRIBE on the topic, and CREATE on the topic or the cluster.
 fn may_create(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     call.check(Operation::Describe, ResourceType::Topic, topic)?;
     match call.shows(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
@@ -87,22 +89,22 @@ fn may_create(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     }
 }
 
-/// Whether this broker reaches nobody who would know better.
+/// Whether this broker can reach neither another broker nor the active controller.
 fn is_cut_off(shard: &Rc<Shard>, image: &MetadataImage) -> bool {
     shard.replication.replicas.is_cut_off_from(contact::others(shard, image))
 }
 
-/// Topic ids came with version 10, but Kafka's brokers took them from version 12 on.
+/// Version 10 added topic ids, but Kafka accepts them in requests only from version 12.
 fn asks_by_id_too_early(request: &MetadataRequest<'_>, version: i16) -> bool {
     let by_id = |topic: &MetadataRequestTopic<'_>| topic.name.is_none() || !topic.topic_id.is_nil();
     (10..12).contains(&version) && request.topics.iter().flatten().any(by_id)
 }
 
-/// As `MetadataRequest.getErrorResponse`: the topics alone, all refused.
+/// Like `MetadataRequest.getErrorResponse`: no brokers, and an error for every topic.
 fn invalid<'a>(request: &'a MetadataRequest<'_>) -> MetadataResponse<'a> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::INVALID_REQUEST.code(),
-        // These versions have no null here.
+        // The name is not nullable in these versions.
         name: Some(Cow::Borrowed(topic.name.as_deref().unwrap_or_default())),
         topic_id: topic.topic_id,
         topic_authorized_operations: OPERATIONS_NOT_ASKED,
@@ -116,8 +118,8 @@ fn invalid<'a>(request: &'a MetadataRequest<'_>) -> MetadataResponse<'a> {
     }
 }
 
-/// Topics that do not exist and may be created: asked for by name, allowed by the client, with a valid name that no part of the broker
-/// has reserved.
+/// The topics to auto-create: missing, requested by name, with a valid name that is not internal, and only if
+/// the request allows it.
 fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<NewTopic> {
     if !request.allow_auto_topic_creation {
         return Vec::new();
@@ -138,7 +140,7 @@ fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<N
         .collect()
 }
 
-/// A request, and what its answer is made from.
+/// The inputs for building a response.
 struct Asked<'a> {
     call: &'a Call,
     image: &'a MetadataImage,
@@ -208,7 +210,7 @@ impl<'a> Asked<'a> {
         };
         let named = found.map(|topic| &*topic.name).or(name.filter(|_| by_name));
         if named.is_some_and(|name| !self.shows(name)) {
-            // By name: without a word on whether it exists. By id: without its name.
+            // Reveals neither whether a named topic exists, nor the name for a topic id.
             return MetadataResponseTopic {
                 error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
                 name: if by_name { name.map(Cow::Borrowed) } else { None },
@@ -234,7 +236,7 @@ impl<'a> Asked<'a> {
             name: if by_name { name.map(Cow::Borrowed) } else { None },
             topic_id: if by_name { Uuid::nil() } else { asked.topic_id },
             is_internal: name.is_some_and(names::is_internal),
-            // By name a client may ask what it may do with a topic that is not there yet.
+            // Authorized operations are also reported for a named topic that does not exist yet.
             topic_authorized_operations: match name {
                 Some(name) if by_name => self.operations(name),
                 _ => OPERATIONS_NOT_ASKED,
@@ -285,7 +287,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Replicas that are damaged, in offline directories, or on brokers that are fenced or gone.
+/// Replicas that are damaged, in offline directories, or on fenced or unregistered brokers.
 pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage) -> Vec<i32> {
     partition
         .replicas

@@ -1,4 +1,4 @@
-//! AddOffsetsToTxn (key 25): the offsets of a group become part of a transaction, that is, the group's partition of `__consumer_offsets` does.
+//! AddOffsetsToTxn (key 25): adds a group's partition of `__consumer_offsets` to a transaction.
 //!
 //! Source: `KafkaApis.handleAddOffsetsToTxnRequest`.
 
@@ -18,7 +18,6 @@ use crate::api::old_versions::producer_fenced;
 
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 
-/// Asks the coordinator of the transactional id.
 pub async fn handle(call: Call) -> Answer {
     let asked: AddOffsetsToTxnRequest<'_> = call.decode()?;
     let error = add(&call, &asked).await.err().unwrap_or(ErrorCode::NONE);
@@ -29,7 +28,7 @@ pub async fn handle(call: Call) -> Answer {
 async fn add(call: &Call, asked: &AddOffsetsToTxnRequest<'_>) -> Result<(), ErrorCode> {
     call.check(Operation::Write, ResourceType::TransactionalId, &asked.transactional_id)?;
     call.check(Operation::Read, ResourceType::Group, &asked.group_id)?;
-    // The group may have had nothing to keep so far.
+    // The topic does not exist until a group first needs it.
     coordinator_topic::ensure_offsets_topic(&call.shard)
         .await
         .map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;

@@ -1,4 +1,4 @@
-//! DescribeTransactions (key 65): what the coordinators know of transactional ids (KIP-664).
+//! DescribeTransactions (key 65): the coordinator's state of transactional ids (KIP-664).
 //!
 //! Source: `TransactionCoordinator.handleDescribeTransactions`.
 
@@ -12,7 +12,6 @@ use protocol::messages::describe_transactions::{
 use crate::api::call::{Answer, Call};
 use crate::api::coordinate::{self, CoordinatorRequest};
 
-/// Asks the coordinator of each id.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeTransactionsRequest<'_> = call.decode()?;
     let submitted = CoordinatorRequest::of(&call);

@@ -1,8 +1,9 @@
 //! InitProducerId (key 22): an id for an idempotent or transactional producer.
 //!
-//! Without a transactional id Kafka hands out a fresh id with epoch 0, whatever id the producer had before: an idempotent producer bumps
-//! its own epoch (KIP-360). With one the transaction coordinator decides, and whoever had the id before is fenced.
-//! Source: `KafkaApis.handleInitProducerIdRequest`, `TransactionCoordinator.handleInitProducerId`.
+//! As in Kafka, a producer without a transactional id always gets a new id with epoch 0: an idempotent
+//! producer bumps its own epoch (KIP-360). Otherwise the transaction coordinator assigns id and epoch, and
+//! fences the previous producer. Source: `KafkaApis.handleInitProducerIdRequest`,
+//! `TransactionCoordinator.handleInitProducerId`.
 
 use broker_engine::transactions;
 use coord::security::{Operation, ResourceType};
@@ -16,10 +17,10 @@ use crate::api::old_versions::producer_fenced;
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// Since this version a fenced producer is told so.
+/// From this version on, a fenced producer gets PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
-/// Answers with an id of this shard's block, or with what the coordinator says.
+/// Responds with an id from this shard's block, or with the transaction coordinator's result.
 pub async fn handle(call: Call) -> Answer {
     let request: InitProducerIdRequest<'_> = call.decode()?;
     let begun = match request.transactional_id.as_deref() {
@@ -47,7 +48,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// Who produces without transactions needs either right (KIP-679).
+/// A non-transactional producer needs WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).
 fn authorized(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
     match request.transactional_id.as_deref() {
         Some(id) => call.check(Operation::Write, ResourceType::TransactionalId, id),

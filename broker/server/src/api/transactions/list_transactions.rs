@@ -1,4 +1,5 @@
-//! ListTransactions (key 66): the transactional ids of this broker's coordinators, or some of them (KIP-664, KIP-994, KIP-1152).
+//! ListTransactions (key 66): the transactional ids of this broker's coordinators, optionally filtered
+//! (KIP-664, KIP-994, KIP-1152).
 //!
 //! Source: `TransactionStateManager.listTransactionStates`.
 
@@ -14,7 +15,7 @@ use crate::api::coordinate::{self, CoordinatorRequest};
 /// Transient states of Kafka's coordinator. They are valid in a filter, and match nothing here.
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Asks all coordinators; one that is loading is the error of the whole answer.
+/// Queries all local coordinators. One that is still loading fails the whole request.
 pub async fn handle(call: Call) -> Answer {
     let request: ListTransactionsRequest<'_> = call.decode()?;
     let is_known = |name: &str| {

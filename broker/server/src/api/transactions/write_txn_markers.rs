@@ -1,5 +1,5 @@
-//! WriteTxnMarkers (key 27): somebody with the right to do so ends a transaction in partitions, because its coordinator does not (`kafka-transactions.sh abort`).
-//! Coordinators of this broker say the same over links of their own.
+//! WriteTxnMarkers (key 27): lets an operator end a hanging transaction (`kafka-transactions.sh abort`).
+//! Transaction coordinators send their markers over internal links instead.
 //!
 //! Source: `KafkaApis.handleWriteTxnMarkersRequest`.
 
@@ -12,7 +12,7 @@ use crate::api::call::{Answer, Call};
 /// Writes the markers into the partitions that this broker leads.
 pub async fn handle(call: Call) -> Answer {
     let request: WriteTxnMarkersRequest<'_> = call.decode()?;
-    // Brokers of Kafka have the one right, operators the other.
+    // Operators have ALTER, and Kafka brokers have CLUSTER_ACTION.
     let allowed =
         call.check_cluster(Operation::Alter).or_else(|_| call.check_cluster(Operation::ClusterAction));
     if let Err(refused) = allowed {

@@ -1,4 +1,4 @@
-//! Answers as a client reads them, in every version.
+//! Tests of DescribeConfigs responses, encoded and decoded in each version.
 
 use broker_config::testing::set_at_run_time;
 use coord::config::ConfigType;
@@ -46,7 +46,7 @@ fn request<'a>(resources: Vec<DescribeConfigsResource<'a>>) -> DescribeConfigsRe
     }
 }
 
-/// Hands the answer over as a client reads it in `version`.
+/// Encodes and decodes the response in `version`, and passes it to `read`.
 fn ask<R>(
     request: &DescribeConfigsRequest<'_>,
     version: i16,
@@ -92,7 +92,7 @@ fn ask<R>(
     read(&response)
 }
 
-/// Those that tell the sources of values.
+/// The versions that report config sources.
 fn versions() -> std::ops::RangeInclusive<i16> {
     1..=table::find(32).expect("served").max_version
 }
@@ -192,12 +192,12 @@ fn names_choose_and_what_is_not_asked_for_is_left_out() {
         };
         assert_eq!(names(0), ["retention.ms", "segment.ms"]);
         assert_eq!(names(1), ["broker.rack"]);
-        assert_eq!(response.results.len(), 2, "a topic that is named twice is answered once");
+        assert_eq!(response.results.len(), 2, "a duplicate resource gets one result");
         let mut configs = response.results.iter().flat_map(|result| &result.configs);
         assert!(configs.all(|config| config.synonyms.is_empty() && config.documentation.is_none()));
     });
     ask(&request(vec![resource(TOPIC, "t", Some(&[]))]), 4, |response| {
-        assert_eq!(response.results[0].configs.len(), TOPIC_CONFIGS.len(), "no names mean all");
+        assert_eq!(response.results[0].configs.len(), TOPIC_CONFIGS.len(), "an empty list selects all configs");
     });
 }
 
