@@ -1,14 +1,15 @@
-//! The control plane of a shard, on top of `broker_shard`, whose modules it re-exports. A module uses only those listed before it:
+//! The control plane of a shard, on top of `broker_shard`, whose modules it re-exports. A module uses only
+//! those listed before it:
 //!
 //! - `access`: authentication and reloading of credentials;
 //! - `api`: request routing, and the handlers outside the record path;
 //! - `zookeeper`: ZooKeeper client connections;
 //! - `metrics`: collects the metrics of all parts of a shard;
-//! - `control`: what the record path asks of this crate;
+//! - `control`: implements `ControlPlane`, through which the record path calls this crate;
 //! - `task`: the order of a shard's startup and shutdown.
 //!
-//! Functions that other crates await return boxed futures. An `async fn` is compiled into the crate that awaits it, with all of the
-//! engine that it calls.
+//! Functions that other crates await return boxed futures. An `async fn` is compiled into the crate that
+//! awaits it, with all of the engine that it calls.
 
 pub mod access;
 pub mod api;

@@ -1,4 +1,4 @@
-//! Commands to a partition's catalog. They use the links of [transactions](crate::transactions::peers).
+//! Routes commands to a partition's catalog, over the links of [transactions](crate::transactions::peers).
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::transactions::peers;
 
 const VERSION: i16 = 0;
 
-/// The partition of `__remote_logs` with the manifest of `id`, and those of its clones.
+/// Returns the partition of `__remote_logs` that stores the manifests of `id` and its clones.
 fn home_of(host: &impl RemoteHost, id: TopicIdPartition) -> Result<TopicIdPartition, ErrorCode> {
     let topic = host.remote().catalogs.topic().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     let index =
@@ -26,7 +26,8 @@ fn home_of(host: &impl RemoteHost, id: TopicIdPartition) -> Result<TopicIdPartit
     Ok(TopicIdPartition::new(topic.id, PartitionId(index as i32)))
 }
 
-/// A success is committed. After an error the command may still take effect.
+/// Sends a command to the catalog's leader. On success, the command is committed. After an error, it may
+/// still take effect.
 pub(super) async fn send<H: RemoteHost>(
     host: &Rc<H>,
     id: TopicIdPartition,
@@ -60,7 +61,7 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
     let submitted = host.call(host.owner_of(&home), move |host| {
         let host = Rc::clone(host);
         async move {
-            // The manifests of a restored topic precede it.
+            // The manifests of a restored topic are imported before the topic is created.
             if host.partition_state(&id).is_none()
                 && !matches!(command, Command::Discard(_) | Command::Import(_))
             {
@@ -75,7 +76,7 @@ async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Comm
     submitted.await
 }
 
-/// Responds to another node's request about tiered storage, share groups or transactions.
+/// Handles another node's request for tiered storage, share groups or transactions.
 pub async fn answer<H: RemoteHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     if header.request_api_key == ApiKey::BackupStep as i16

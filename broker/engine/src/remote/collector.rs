@@ -1,14 +1,16 @@
-//! Deletes chunks and pages, for the catalogs that this shard leads.
+//! Garbage collection of chunks and pages, for the catalogs that this shard leads.
 //!
-//! It *marks* garbage, which a manifest has dropped on behalf of a user or a retention policy, and unlisted objects whose
-//! [quarantine] has ended. A marked object is deleted when all of this holds:
+//! The collector *marks* two kinds of objects: garbage, which was dropped from a manifest by a user or a
+//! retention policy, and unlisted objects whose [quarantine] has ended. A marked object is deleted when all
+//! of these conditions hold:
 //!
-//! - readers have had their time, and all restore points from before the mark have expired;
-//! - the cluster has renewed its lease since the mark, so it is no copy of a running one;
-//! - no takeover can still be reversed that the object is needed for;
-//! - the catalog has the manifest of every topic that may share the object, and none lists it.
+//! - the delete delay for readers has passed, and all restore points from before the mark have expired;
+//! - the cluster has renewed its lease since the mark, which proves that it is not a copy of a running
+//!   cluster;
+//! - the object is not needed to reverse a takeover;
+//! - the catalog has the manifest of every topic that may share the object, and none of them lists it.
 //!
-//! A new leader starts over, so no wall clock is involved.
+//! Marks are kept in memory and a new leader starts over, so they do not depend on the wall clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,14 +29,16 @@ use crate::coordinators::ask;
 const INTERVAL_TICKS: i64 = 5;
 const RETRY_TICKS: i64 = 20;
 const JOBS_AT_ONCE: usize = 4;
-/// The manifests of a clone or a restored topic precede it, by seconds unless the command has failed.
+/// How long a manifest without a topic is kept. The manifests of a clone or a restored topic are stored
+/// before the topic is created, which takes seconds unless the command fails.
 const UNOPENED_MS: i64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     /// Turns the manifest of a deleted topic into garbage.
     Remove(TopicIdPartition),
-    /// Drops that of a clone that has no topic yet. A job of its own, so that its delay ends when the clone is opened.
+    /// Drops the manifest of a clone whose topic was never created. This is a separate job so that opening
+    /// the clone cancels its delay.
     Abandon(TopicIdPartition),
     Collect(GarbageKey),
     /// Quarantines the objects of a partition that no manifest lists.
@@ -45,7 +49,8 @@ enum Job {
 struct Progress {
     due_ms: MonotonicMs,
     marked: BTreeSet<ObjectId>,
-    /// The topics that shared the partition's objects at the time. Restore points of a later one may need them for longer.
+    /// The topics that shared the partition's objects when they were marked. The restore points of a topic
+    /// added later may need them for longer.
     members: BTreeSet<Uuid>,
     /// Whether the marked objects are garbage of the manifest's own generation.
     is_own_garbage: bool,
@@ -53,14 +58,16 @@ struct Progress {
     first: Option<Listing>,
 }
 
-/// What the bucket shows of the cluster's points and lease.
+/// The cluster's restore points and lease, as listed in the bucket.
 #[derive(Debug, Clone, Copy)]
 struct Listing {
-    /// The lowest number of a point that is kept, and the highest of one that has begun.
+    /// The number of the oldest retained point.
     oldest_point: u64,
+    /// The highest number of a point that may have begun.
     next_point: u64,
     lease_epoch: u64,
-    /// While a takeover can be reversed: whether it was a restore, whose own generations the predecessor never had.
+    /// `Some` while a takeover is reversible. True for a restore, whose new generations the predecessor never
+    /// referenced.
     takeover: Option<bool>,
 }
 
@@ -79,7 +86,7 @@ type Topics = BTreeMap<u64, Vec<(Uuid, usize)>>;
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
-    // By partition of the catalog and job.
+    // Keyed by catalog partition and job.
     let mut jobs: BTreeMap<(i32, Job), Progress> = BTreeMap::new();
     let (mut next_listing_ms, mut last_owner) = (host.now_ms(), None);
     while !host.is_closing() {
@@ -114,7 +121,7 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
         let done = stream::iter(due).for_each_concurrent(JOBS_AT_ONCE, async |(&(home, job), progress)| {
             assert!(
                 progress.marked.is_empty() || progress.may_delete(listing),
-                "nothing else authorizes a deletion"
+                "marked objects are deleted only after the listing permits it"
             );
             if probe::check_shared(&*host, &[]).is_ok()
                 && let Err(Failure::Bucket(error)) = advance(&host, &topics, home, job, progress).await
@@ -136,7 +143,8 @@ fn tiered_topics(host: &impl RemoteHost) -> Topics {
     topics
 }
 
-/// Each with the delay of its first run. The manifest of a topic that the metadata merely lacks has none.
+/// Returns the jobs, each with its initial delay in ms. An opened manifest gets no job if its topic is
+/// missing from the metadata but not recorded as deleted.
 fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     let (image, mut jobs) = (host.image(), Vec::new());
     for home in host.remote().catalogs.partitions() {
@@ -159,7 +167,8 @@ fn is_unopened(manifest: &Manifest) -> bool {
     manifest.leader_epoch == LeaderEpoch::UNKNOWN
 }
 
-/// The generations that this shard's catalogs have yet to delete. A restored cluster finds other garbage by its sweeps.
+/// Returns the generations that this shard's catalogs have yet to delete. A restored cluster finds the
+/// remaining garbage by sweeping.
 pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
     let (image, mut all) = (host.image(), Vec::new());
     let is_discarded = |id: &TopicIdPartition, manifest: &Manifest| match image.topic_by_id(id.topic_id) {
@@ -180,7 +189,8 @@ pub(super) fn discarded(host: &impl RemoteHost) -> Vec<Discarded> {
     all
 }
 
-/// `None` unless the bucket shows that this cluster is its current owner.
+/// Lists the points and the lease. Returns `None` unless the bucket confirms that this cluster is the current
+/// owner.
 async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing> {
     let backup = host.image().backup().filter(|backup| Some(backup.owner) == owner).cloned()?;
     let archive = host.remote().archive(backup.id).ok()?;
@@ -204,7 +214,8 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
     Some(Listing { oldest_point, next_point, lease_epoch, takeover })
 }
 
-/// Deletes what is marked and may still go, and marks the rest.
+/// Runs one step of a job: deletes the marked objects that are still deletable, and marks newly deletable
+/// ones.
 async fn advance<H: RemoteHost>(
     host: &Rc<H>,
     topics: &Topics,
@@ -227,7 +238,7 @@ async fn advance<H: RemoteHost>(
         Job::Sweep(id) => (id, None),
     };
     if !progress.marked.is_empty() {
-        // A former leader would miss a manifest that lists the objects again.
+        // Confirm leadership: a former leader could miss a manifest that lists the objects again.
         commit(host, home, move |_, token| Catalog::barrier(id, token)).await?;
     }
     let settings = &host.remote().settings;
@@ -281,12 +292,12 @@ async fn commit<H: RemoteHost>(
 pub(super) struct Survey {
     pub id: TopicIdPartition,
     pub family: Family,
-    /// The chunks and pages of all their manifests.
+    /// The chunks and pages that any manifest of the family lists.
     pub listed: BTreeSet<ObjectId>,
 }
 
 impl Survey {
-    /// `None` while it is unknown which objects one of the topics needs.
+    /// Returns `None` while the objects needed by any topic of the family are unknown.
     async fn take<H: RemoteHost>(
         host: &Rc<H>,
         topics: &Topics,
@@ -307,7 +318,7 @@ impl Survey {
         }
         let mut listed = BTreeSet::new();
         for (other, manifest) in &family.manifests {
-            // If the clone is abandoned, nothing else would delete what it has kept.
+            // Wait for the pending clone. If it were abandoned, the objects retained for it would leak.
             if is_unopened(manifest) && host.image().topic_by_id(other.topic_id).is_none() {
                 return Ok(None);
             }
@@ -327,7 +338,8 @@ impl Survey {
         self.family.manifests.keys().chain(of_garbage).map(|id| id.topic_id).collect()
     }
 
-    /// The unlisted objects of some garbage. Of a removed manifest, that is its own generation, and those that no other manifest has.
+    /// Returns the objects of a garbage entry that no manifest lists. For a removed manifest, this covers its
+    /// own generation and the inherited generations that no other manifest uses.
     async fn garbage(&self, host: &impl RemoteHost, key: GarbageKey) -> Result<BTreeSet<ObjectId>, Failure> {
         let garbage = self.family.garbage.get(&key).ok_or(Failure::Outdated)?;
         let mut objects = BTreeSet::from_iter(garbage.objects.iter().copied());
@@ -354,7 +366,7 @@ pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result
     Ok(())
 }
 
-/// Deletes markers or leases, which hold no data.
+/// Deletes markers or leases. They hold no data, so the deletion metric does not count them.
 pub(super) async fn delete_uncounted(host: &impl RemoteHost, names: Vec<String>) -> Result<(), RemoteError> {
     if names.is_empty() { Ok(()) } else { host.remote().bucket()?.delete(&names).await }
 }

@@ -1,5 +1,5 @@
-//! Compacts the chunks of the logs that this shard leads. The local cleaner leaves them alone: it could drop a tombstone whose key has
-//! an older value in the bucket.
+//! Compacts the chunks of the logs that this shard leads. The local cleaner skips tiered logs, because it
+//! could drop a tombstone whose key has an older value in the bucket.
 
 use std::rc::Rc;
 
@@ -15,10 +15,11 @@ use super::{RemoteHost, eviction, pages, probe};
 
 const LOGGER: &str = "broker::remote";
 
-/// The least time between two looks at a log. After a failure, or a look at its pages, it is the retention check interval.
+/// The minimum interval between two checks of a log. After a failure, or a check that finds nothing to
+/// compact in the pages, the retention check interval applies.
 const BACKOFF_TICKS: i64 = 1;
 
-/// Compacts the log that has waited longest among those that are due. Returns whether there was one.
+/// Compacts the due log that has waited longest. Returns false if no log is due.
 pub async fn compact_next<H: RemoteHost>(
     host: &Rc<H>,
     cleaner: &impl CleanerHost,
@@ -57,7 +58,7 @@ pub async fn compact_next<H: RemoteHost>(
     true
 }
 
-/// Returns whether a pass was due.
+/// Runs a compaction pass. Returns false if none was due.
 async fn compact<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -75,7 +76,8 @@ async fn compact<H: RemoteHost>(
     let end = state.end();
     let mut left = &due[..due.partition_point(|chunk| chunk.start < end)];
     while !left.is_empty() {
-        // A chunk expires with its newest record, so merging must not keep renewing it.
+        // A chunk expires with its newest record, so unrestricted merging could postpone its expiry
+        // indefinitely.
         let period = |chunk: &Extent| {
             (config.cleanup_delete && config.retention_ms >= 0)
                 .then(|| chunk.max_timestamp / (config.retention_ms / 4).max(1))
@@ -93,7 +95,8 @@ async fn compact<H: RemoteHost>(
         if !writer.log.config().cleanup_compact || host.is_closing() {
             return Err(Failure::Outdated);
         }
-        // Or a consumer could read a value from the disk, and miss its tombstone in the bucket.
+        // Delete the local records first, or a consumer could read a value from disk and miss its tombstone
+        // in the bucket.
         writer.log.delete_records(run[run.len() - 1].end.min(end)).await?;
         pages::replace(host, writer, run, new, if left.is_empty() { end } else { Offset::ZERO }).await?;
     }
@@ -102,7 +105,7 @@ async fn compact<H: RemoteHost>(
     Ok(true)
 }
 
-/// Uploads what stays of a run of chunks as one chunk, unless nothing does.
+/// Uploads the retained records of consecutive chunks as one chunk. Returns no extent if nothing is retained.
 async fn rewrite<H: RemoteHost>(
     host: &H,
     writer: &Writer<H::Disk>,

@@ -9,8 +9,8 @@ use super::RemoteHost;
 use super::output::Output;
 use super::state::{Failure, new_nonce};
 
-/// Uploads the intact batches of `chunk` from its start to `end`, if there are any, as an object of the manifest's writer. Also returns
-/// what was not intact.
+/// Uploads the intact batches of `chunk` below `end` as a new object of the manifest's writer. Returns the
+/// copy, unless it is empty, and the damage found.
 pub(super) async fn intact_part(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
@@ -41,8 +41,8 @@ pub(super) async fn intact_part(
     Ok((Some(extent), damage))
 }
 
-/// What a manifest lists for a chunk that was found: the chunk, or a copy of only its offsets up to `end`. If those are damaged, a
-/// placeholder.
+/// Returns the manifest entry for a discovered chunk: the chunk itself if it needs no clipping, otherwise a
+/// copy of its offsets below `end`, or a placeholder if those are damaged.
 pub(super) async fn fitted(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),

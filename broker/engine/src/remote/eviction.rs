@@ -1,7 +1,7 @@
-//! Lets the local records of a tiered log go, right after their chunks were found intact.
+//! Evicts the local records of a tiered log immediately after verifying their chunks.
 //!
-//! The footer of each chunk is always read, which shows that the object exists, and is whole and the right one. Its records are read
-//! too, as far as that stays within the scrub's rate.
+//! Verification always reads a chunk's footer, which proves that the object exists, is complete and is the
+//! expected one. It also reads the records if the scrub rate allows.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -19,7 +19,8 @@ use crate::replication::replicas;
 const BURST_MS: i64 = 300_000;
 pub(super) const RETRY_TICKS: i64 = 10;
 
-/// Lets local retention delete the segments that are due. A failure keeps them, and does not hold up uploads.
+/// Deletes the segments that are past local retention. A failure keeps the segments and does not block
+/// uploads.
 pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
     while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
         let evicted = async {
@@ -36,7 +37,7 @@ pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Dis
     }
 }
 
-/// The end of the records that the leader's disk has lost, and that the manifest lists.
+/// Returns the end offset of the records that are missing from the leader's disk but listed in the manifest.
 pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
     let log = &writer.log;
     let manifest =
@@ -46,7 +47,7 @@ pub(super) fn end_of_tiered_damage<H: RemoteHost>(host: &H, writer: &Writer<H::D
     Some(last.end.min(limit)).filter(|end| *end > log.local_start_offset())
 }
 
-/// Has records that the leader's disk has lost read from the bucket instead, along with all before them.
+/// Evicts the leader's missing records and all earlier ones, so that reads are served from the bucket.
 pub(super) async fn evict_damaged<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -59,13 +60,14 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
     Ok(())
 }
 
-/// Whether a reassignment waits to delete the leader's log, whose uploaded records the new replicas have skipped.
+/// Returns whether a reassignment is waiting for chunk verification. It will delete the leader's log, whose
+/// uploaded records the new replicas did not copy.
 pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> bool {
     replicas::awaits_verification(host, &writer.log.id())
         && host.now_ms() >= writer.next_verification_ms.get()
 }
 
-/// Lets that reassignment complete.
+/// Verifies the chunks that overlap the leader's local log, which allows a pending reassignment to complete.
 pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) {
     let log = &writer.log;
     let Some(manifest) = log.manifest().filter(|_| is_handover_due(&**host, writer)) else { return };
@@ -88,7 +90,8 @@ fn retry_later<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>, error: &Failur
         .set(host.now_ms() + report(host, writer.log.id(), &name_of(&writer.log), error));
 }
 
-/// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in ms.
+/// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in
+/// ms.
 pub(super) fn report(host: &impl RemoteHost, id: TopicIdPartition, name: &str, error: &Failure) -> i64 {
     let remote = host.remote();
     let (Failure::Bucket(cause) | Failure::LastCopy(cause)) = error else { return remote.settings.tick_ms };
@@ -106,7 +109,7 @@ async fn verify_local<H: RemoteHost>(
     verify_range(host, log, &*log.manifest().ok_or(Failure::Outdated)?, offsets).await
 }
 
-/// Verifies the chunks with these offsets. Returns the end of the last one.
+/// Verifies the chunks that overlap `offsets`. Returns the end offset of the last one.
 pub(super) async fn verify_range<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -133,7 +136,7 @@ pub(super) async fn verify_range<H: RemoteHost>(
                 None => markers.iter().any(|marker| marker.object == chunk.object),
             };
             match verify_chunk(&**host, log.id(), chunk, start, is_suspect).await {
-                // A leader leaves that to its check.
+                // Only a follower repairs the chunk here. On a leader, `scrub::check` does.
                 Err(Failure::Bucket(cause)) if writer.is_none() => {
                     Box::pin(follower::upload_again(host, log, extent, chunk, cause)).await?;
                     verify_chunk(&**host, log.id(), chunk, start, true).await?;
@@ -159,7 +162,8 @@ pub(super) async fn verify_chunk(
     damage.into_iter().next().map_or(Ok(()), |damage| Err(damage.cause.into()))
 }
 
-/// Takes `bytes` from the scrub's rate, unless earlier reads have used that up. So a chunk of any size gets its turn.
+/// Charges `bytes` to the scrub rate, or returns false if earlier reads have exhausted it. The budget can go
+/// into debt, so large chunks are not starved.
 fn may_read(host: &impl RemoteHost, bytes: u64) -> bool {
     let (remote, now_ms) = (host.remote(), host.now_ms());
     let Some(cost_ms) = bytes.saturating_mul(1_000).checked_div(remote.settings.scrub_bytes_per_second)

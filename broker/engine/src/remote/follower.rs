@@ -1,4 +1,5 @@
-//! A follower's part in tiered storage: it verifies chunks before it deletes their records, and uploads damaged ones again.
+//! Tiered storage on followers, which verify chunks before deleting their local records, and re-upload
+//! damaged chunks.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,12 +18,12 @@ const LOGGER: &str = "broker::remote";
 /// How long a follower caches a manifest. Until it expires, the follower may serve deleted records.
 const MANIFEST_TICKS: i64 = 10;
 
-/// The followers of one shard.
+/// The tiering state of a shard's follower replicas.
 #[derive(Default)]
 pub(super) struct Followers {
-    /// When each has last requested its manifest.
+    /// The time of each partition's last manifest request.
     requested_ms: BTreeMap<TopicIdPartition, MonotonicMs>,
-    /// When those that are verifying chunks, or have failed to, may start again.
+    /// The earliest time of each partition's next chunk verification. `NEVER` while one is in progress.
     resumes_ms: Rc<RefCell<BTreeMap<TopicIdPartition, MonotonicMs>>>,
 }
 
@@ -42,7 +43,7 @@ impl Followers {
         }
     }
 
-    /// A follower has a manifest only while something needs it.
+    /// Loads the manifest on demand, and drops it when it expires.
     fn provide_manifest<H: RemoteHost>(&mut self, host: &Rc<H>, log: &PartitionLog<H::Disk>) {
         if !self.requested_ms.contains_key(&log.id()) && log.manifest().is_some() {
             log.set_manifest(None);
@@ -86,7 +87,8 @@ async fn current_manifest<H: RemoteHost>(
     manifest.filter(|manifest| manifest.tiering_epoch == log.config().tiering_epoch).ok_or(Failure::Outdated)
 }
 
-/// Lets the local records below `end` go if they were deleted or have intact chunks. Only the latter needs the bucket.
+/// Allows the deletion of the local records below `end` that are below the log start or have intact chunks.
+/// Only the latter case needs the bucket.
 async fn release_below<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -107,7 +109,8 @@ async fn release_below<H: RemoteHost>(
     Ok(())
 }
 
-/// Confirms that a chunk whose verification has failed is damaged. Fails after a transient error, or if the bucket is the wrong one.
+/// Confirms that a chunk that failed verification is damaged. Fails if the error was transient or the bucket
+/// is the wrong one.
 pub(super) async fn confirm_damage(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -124,13 +127,14 @@ pub(super) async fn confirm_damage(
     Ok(probe::check_right_bucket(host).await?)
 }
 
-/// Whether a newer manifest still needs a chunk of the entry `listed`.
+/// Returns whether a newer `manifest` still needs `chunk`, which belongs to `entry`.
 pub(super) fn is_listed(manifest: &Manifest, listed: &Extent, chunk: &Extent) -> bool {
     manifest.extents.contains(listed) && chunk.end > manifest.log_start
 }
 
-/// Handles a failed verification of a chunk in the manifest's entry `listed`: if it is damaged and the log has all of it, writes it again.
-/// A former leader may have other records of the same sizes at its offsets, so only those that match the manifest's writer count.
+/// Re-uploads a chunk of the manifest's `entry` that failed verification, if it is damaged and the log has
+/// all of its records. A former leader may have divergent records of the same sizes, so only the prefix
+/// shared with the manifest's writer is used.
 pub(super) async fn upload_again<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,

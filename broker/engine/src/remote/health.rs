@@ -1,4 +1,4 @@
-//! Why tiered storage or the backup does not work, for the health check.
+//! The health check for tiered storage and backups.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -11,25 +11,26 @@ use super::state::name_of;
 use super::{Remote, RemoteHost};
 use crate::replication::Host;
 
-/// How long a failure keeps the broker unhealthy. Whatever has failed is retried sooner.
+/// How long a failure keeps the broker unhealthy. Longer than the retry interval of any failed operation.
 const FAILURE_TICKS: i64 = 60;
-/// This many intervals without a complete restore point make the broker unhealthy.
+/// The number of intervals without a complete restore point that makes the broker unhealthy.
 const MISSED_POINTS: i64 = 5;
-/// Between two listings of the points: at most, and while one is overdue.
+/// The maximum interval between two listings of the restore points.
 const LISTING_TICKS: i64 = 60;
+/// The listing interval while a point is overdue.
 const OVERDUE_LISTING_TICKS: i64 = 5;
 
-/// One shard's findings.
+/// The tiered storage health of one shard.
 #[derive(Default)]
 pub(super) struct Health {
     pub last_failure: RefCell<Option<(MonotonicMs, String)>>,
-    /// On shard 0: the time of the newest complete restore point, and since when that is known.
+    /// Shard 0 only: the timestamp of the newest complete restore point, and when it was first observed.
     pub newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
-    /// On shard 0: why there is no recent one.
+    /// Shard 0 only: the reason why there is no recent restore point.
     backup: RefCell<Option<String>>,
 }
 
-/// Why tiered storage does not work on this shard.
+/// Describes the current tiered storage problem on this shard, if any.
 pub fn problem(host: &impl RemoteHost) -> Option<String> {
     let image = host.image();
     if image.restoring().is_some() {
@@ -66,7 +67,8 @@ impl<H: Host> Remote<H> {
     }
 }
 
-/// Watches the bucket for restore points. It does not ask the controller, which may be unable to write or to respond.
+/// Polls the bucket for restore points. Does not rely on the controller, which may be unable to write or to
+/// respond.
 pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     while !host.is_closing() {
@@ -87,7 +89,7 @@ fn expects_points(image: &MetadataImage) -> bool {
     image.restoring().is_none() && (image.backup().is_some() || image.topics().any(|topic| topic.is_tiered()))
 }
 
-/// Returns whether there is a recent one.
+/// Updates the time of the newest complete point. Returns whether that point is recent.
 async fn note_newest_point(host: &impl RemoteHost) -> bool {
     let (health, settings) = (&host.remote().health, &host.remote().settings);
     let known_ms = health.newest_point.get().and_then(|(time_ms, _)| time_ms);

@@ -1,4 +1,4 @@
-//! What tiered storage needs from its shard.
+//! The interface between tiered storage and its shard.
 
 use std::rc::Rc;
 
@@ -9,12 +9,12 @@ use super::Remote;
 use crate::coordinators::CoordinatorHost;
 use crate::share::ShareHost;
 
-/// A shard with tiered logs and catalogs. It reaches other shards and nodes as share partitions do.
+/// A shard that hosts tiered logs and catalogs. Uses the same routes to other shards and nodes as share
+/// partitions.
 pub trait RemoteHost: ShareHost + CoordinatorHost<Catalog> + crate::controller::ControllerHost {
-    /// Its state.
     fn remote(&self) -> &Remote<Self>;
 
-    /// Shows the simulator a log that was restored, or restarted at its tiered end.
+    /// Notifies the simulator that a log was restored, or restarted at its tiered end.
     fn witness_loaded(&self, _log: &storage::PartitionLog<Self::Disk>) -> impl Future<Output = ()> {
         async {}
     }

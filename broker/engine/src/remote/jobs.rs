@@ -1,4 +1,5 @@
-//! Operator commands that outlast a request. The client repeats its request with the same token until the job has ended.
+//! Long-running operator commands. The client polls by resending its request with the same token until the
+//! job finishes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -44,7 +45,8 @@ impl<T> Default for Jobs<T> {
 }
 
 impl<T: Clone + 'static> Jobs<T> {
-    /// Starts the job of a new token. Returns its result if it ends soon, and the bytes that it has read.
+    /// Starts the job if `token` is new. Returns its result if it finishes within `POLL_TIMEOUT`, and the
+    /// bytes read so far.
     pub async fn poll(
         &self,
         host: &impl RemoteHost,

@@ -6,22 +6,22 @@ use storage::remote::{Pending, RemoteError, Upload};
 
 use super::RemoteHost;
 
-/// The most parts that an object may have on S3 and GCS. Azure allows 50,000.
+/// The maximum number of parts per object on S3 and GCS. Azure allows 50,000.
 const PARTS_MAX: u64 = 10_000;
-/// The largest part that all of them accept: Azure's limit.
+/// The largest part that all stores accept, which is Azure's limit.
 const PART_BYTES_MAX: u64 = 4_000 << 20;
 
-/// An object that is being written. It copies what it is given, so that a slow bucket does not hold on to the tail cache.
+/// Writes one object. Copies its input, so that a slow bucket does not pin the tail cache.
 pub(super) struct Output<'a, H> {
     host: &'a H,
     name: String,
     position: u64,
-    /// Of all parts but the last: some stores require equal sizes.
+    /// The size of every part but the last. Some stores require equal sizes.
     part_bytes: usize,
-    /// Replaces the shard's.
+    /// Used instead of the shard's upload budget.
     own_budget: Option<Budget>,
     part: Option<(Vec<u8>, Permit)>,
-    /// From the second part on.
+    /// The multipart upload, started once the object exceeds one part.
     upload: Option<Box<dyn Upload>>,
     sent: Vec<Pending<()>>,
 }
@@ -31,7 +31,8 @@ impl<'a, H: RemoteHost> Output<'a, H> {
         Self::with_expected_size(host, name, 0)
     }
 
-    /// For an object that may need more than [`PARTS_MAX`] parts of the usual size. A part that exceeds the budget takes all of it.
+    /// Creates a writer for an object that may need more than [`PARTS_MAX`] parts of the default size. A part
+    /// larger than the memory budget reserves the whole budget.
     pub fn with_expected_size(host: &'a H, name: String, expected_bytes: u64) -> Self {
         let part_bytes = part_size(host.remote().settings.part_bytes, expected_bytes);
         Output {
@@ -46,7 +47,8 @@ impl<'a, H: RemoteHost> Output<'a, H> {
         }
     }
 
-    /// For compaction, which may take hours to fill its one part, and must not hold up uploads.
+    /// Creates a writer outside the shard's budget. Compaction may take hours to fill a part, and must not
+    /// block uploads.
     pub fn outside_budget(host: &'a H, name: String) -> Self {
         Output {
             own_budget: Some(Budget::new(host.remote().settings.part_bytes as u64)),
@@ -54,7 +56,7 @@ impl<'a, H: RemoteHost> Output<'a, H> {
         }
     }
 
-    /// How many bytes were written.
+    /// Returns the number of bytes written.
     pub fn position(&self) -> u64 {
         self.position
     }
@@ -89,14 +91,14 @@ impl<'a, H: RemoteHost> Output<'a, H> {
 
     /// The part's memory is released when the bucket's client drops it.
     fn take_part(&mut self) -> Bytes {
-        let (mut part, permit) = self.part.take().expect("something was written");
+        let (mut part, permit) = self.part.take().expect("a part is buffered");
         part.shrink_to_fit();
         let permit = permit.at_most(part.len());
         charged(part, permit)
     }
 
     async fn send_part(&mut self) -> Result<(), RemoteError> {
-        // In an outage every part would be retried until its own timeout.
+        // Fail early. During an outage, every part would otherwise be retried until its own timeout.
         while let Some(result) = self.sent.first_mut().and_then(futures::FutureExt::now_or_never) {
             drop(self.sent.remove(0));
             result?;
@@ -121,7 +123,7 @@ impl<'a, H: RemoteHost> Output<'a, H> {
     }
 }
 
-/// The part size with which an object fits even if it is twice as large as expected.
+/// Returns a part size that suffices even if the object is twice as large as expected.
 fn part_size(usual_bytes: usize, expected_bytes: u64) -> usize {
     usual_bytes.max(expected_bytes.div_ceil(PARTS_MAX / 2).min(PART_BYTES_MAX) as usize)
 }

@@ -1,5 +1,5 @@
-//! Spreads a shard's uploads over time. A shard that copies without sleeping does not poll its sockets, and keeps its core from the
-//! kernel workers that complete its fsyncs.
+//! Paces a shard's uploads. A shard that copies without sleeping does not poll its sockets, and starves the
+//! kernel workers that complete its fsyncs on the same core.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,27 +8,27 @@ use storage::MonotonicMs;
 
 use super::RemoteHost;
 
-/// All uploads together pause after this much, which allows about 100 MB/s.
+/// The bytes that all uploads combined copy between two pauses. Allows about 100 MB/s.
 pub(super) const STEP_BYTES: usize = 64 << 10;
 const PAUSE: Duration = Duration::from_micros(500);
-/// A longer burst may not be keeping up with the producers, so its steps grow.
+/// After a burst of this length, uploads may be falling behind the producers, so they switch to large steps.
 const BURST_MS: i64 = 8_000;
 const LARGE_STEP_BYTES: usize = 2 << 20;
-/// This long without a step ends a burst.
+/// The idle time that ends a burst.
 const IDLE_MS: i64 = 500;
 
 #[derive(Default)]
 pub(super) struct Pacer {
-    /// Since the last pause.
+    /// The bytes copied since the last pause.
     bytes: Cell<usize>,
-    /// The first and the latest step of the current burst.
+    /// The times of the first and the latest step of the current burst.
     burst_ms: Cell<(MonotonicMs, MonotonicMs)>,
     /// Held during a pause.
     gate: tokio::sync::Mutex<()>,
 }
 
 impl Pacer {
-    /// Pauses if a step is complete.
+    /// Accounts for copied bytes, and pauses if they complete a step.
     pub async fn copied(&self, host: &impl RemoteHost, bytes: usize) {
         if self.completes_step(bytes, host.now_ms()) {
             let _gate = self.gate.lock().await;

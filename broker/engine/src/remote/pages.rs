@@ -1,4 +1,5 @@
-//! Keeps a manifest short, by listing its older chunks in pages. A page that changes is written anew.
+//! Keeps a manifest short by moving its older chunks into pages. Pages are immutable, so a change writes a
+//! new page.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use super::RemoteHost;
 use super::state::{Failure, new_nonce};
 use super::writer::Writer;
 
-/// The chunks that some extents stand for.
+/// Returns the chunks of `extents`, expanding pages.
 pub(super) async fn chunks(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -24,7 +25,7 @@ pub(super) async fn chunks(
     Ok(chunks)
 }
 
-/// Lists chunks in new pages. Pages among them, which cannot be read, keep their places.
+/// Writes new pages that list `chunks`. Any pages in `chunks` are unreadable ones, and are kept in position.
 pub(super) async fn write(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -46,7 +47,8 @@ pub(super) async fn write(
     Ok(pages)
 }
 
-/// Moves the older half of the manifest's own chunks to its last page, once there are enough.
+/// Moves the oldest `recent_chunks` inline chunks into the manifest's last page, once there are twice that
+/// many.
 pub(super) async fn shorten<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     let _editing = writer.editing.lock().await;
     let (manifest, id, count) =
@@ -62,7 +64,7 @@ pub(super) async fn shorten<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk
     writer.commit(host, |manifest| manifest.replace(old, new).map(|()| garbage)).await.map(drop)
 }
 
-/// Replaces a run of chunks, wherever they are listed, and raises the clean end.
+/// Replaces consecutive chunks, inline or in pages, and advances the clean end.
 pub(super) async fn replace<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -72,7 +74,7 @@ pub(super) async fn replace<H: RemoteHost>(
 ) -> Result<(), Failure> {
     let _editing = writer.editing.lock().await;
     let (manifest, id) = (writer.current().await?, writer.log.id());
-    // Within a page the catalog cannot see that its writer was fenced.
+    // The catalog does not inspect pages, so it cannot detect a chunk from a fenced writer in one.
     if chunk.is_some_and(|chunk| chunk.object != manifest.object(chunk.object.nonce)) {
         return Err(Failure::Outdated);
     }
@@ -96,7 +98,8 @@ pub(super) async fn replace<H: RemoteHost>(
     writer.commit(host, change).await.map(drop)
 }
 
-/// Lists `chunks` instead of the extents of `old`. The caller holds `editing`. Only replaced pages become garbage.
+/// Replaces the extents of `old` with `chunks`. The caller must hold `edit_lock`. Only the replaced pages
+/// become garbage.
 pub(super) async fn rewrite<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -110,7 +113,7 @@ pub(super) async fn rewrite<H: RemoteHost>(
     let first_added = chunks.iter().find(|chunk| !known.contains(&chunk.object));
     let change = |manifest: &mut Manifest| {
         manifest.inherit(chunks.iter().map(|chunk| chunk.object.generation));
-        // An added chunk may be less compacted than the one that it replaces.
+        // An added chunk may be less compacted than the chunk it replaces.
         manifest.clean_end =
             first_added.map_or(manifest.clean_end, |added| added.start.min(manifest.clean_end));
         manifest.replace(&old.extents, new).map(|()| garbage)

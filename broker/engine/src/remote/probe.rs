@@ -1,5 +1,5 @@
-//! Checks that the bucket works, that the cluster is its [current owner](storage::remote::Archive::leases), and that the nodes share it:
-//! each writes `nodes/<cluster id>/<node id>`.
+//! Checks that the bucket works, that the cluster is its [current owner](storage::remote::Archive::leases),
+//! and that the nodes share it: each writes `nodes/<cluster id>/<node id>`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -47,7 +47,7 @@ async fn probe<H: RemoteHost>(
 ) -> Result<BTreeSet<BrokerId>, RemoteError> {
     let (bucket, me, content) = (host.remote().bucket()?, host.broker_id(), Bytes::from_static(b"1\n"));
     let directory = format!("nodes/{}", protocol::uuid_text(host.image().cluster_id()));
-    // First, because some stores create a misspelled bucket when it is written to.
+    // List first, because some stores create a misspelled bucket on the first write.
     let mut brokers: BTreeSet<_> =
         bucket.list(&directory).await?.iter().filter_map(|name| name.parse().ok().map(BrokerId)).collect();
     check_current(host).await?;
@@ -63,7 +63,7 @@ async fn probe<H: RemoteHost>(
     Ok(brokers)
 }
 
-/// Whether the bucket works, and these brokers use the same one.
+/// Fails unless the last probe succeeded and found that all of `brokers` use this bucket.
 pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), Failure> {
     host.remote().bucket()?;
     let known = host.remote().probed.borrow().clone().ok_or(Failure::NotProbed)??;
@@ -91,7 +91,8 @@ pub(super) async fn check_right_bucket(host: &impl RemoteHost) -> Result<(), Rem
     }
 }
 
-/// Fails if another cluster has taken over, or a later state of this one has used the bucket. Returns the epochs of the leases.
+/// Fails if another cluster has taken over, or if a later state of this cluster has used the bucket. Returns
+/// the lease epochs.
 pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
     let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
     let archive = host.remote().archive(backup.id)?;
@@ -105,7 +106,7 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
         let known = host.image().backup().filter(|known| known.owner == backup.owner)?.lease_epoch;
         leases.last().copied().filter(|highest| super::backup::lease::is_of_other_history(*highest, known))
     };
-    // This shard may merely be behind the metadata log.
+    // This shard's metadata may only be lagging.
     if unknown().is_some() {
         let shard = Rc::clone(host);
         let synced =

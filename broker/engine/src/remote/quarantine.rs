@@ -1,8 +1,9 @@
-//! Objects that no manifest lists, and whose deletion was never requested.
+//! The quarantine for objects that no manifest lists and whose deletion was never requested.
 //!
-//! Most are left by failed uploads. But after a catalog was rolled back, they may be the only copy of their records. So a marker notes
-//! when each was first seen, and it is deleted only after `remote_quarantine_ms`, and only if the partition has all of its offsets in
-//! other chunks or has deleted them. Whole generations and topics that the cluster does not know are listed, and never deleted.
+//! Most are left over from failed uploads, but after a catalog rollback they may hold the only copy of their
+//! records. A marker therefore records when each object was first seen. The object is deleted only after
+//! `remote_quarantine_ms`, and only if all of its offsets are in other chunks or have been deleted. Unknown
+//! generations and topics are reported but never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,27 +16,27 @@ use super::collector::{Survey, delete_uncounted};
 use super::state::{Failure, proven_now_ms};
 
 const LOGGER: &str = "broker::remote";
-/// Directories in one log line.
+/// The maximum number of directories in one log line.
 const REPORTED_MAX: usize = 20;
 
-/// An object or directory that the cluster does not know.
+/// An object or directory that is unknown to the cluster.
 #[derive(Debug, Clone)]
 pub struct Quarantined {
-    /// Its name in the bucket.
+    /// The name in the bucket.
     pub name: String,
-    /// The partition that it was found with, as `topic-partition`.
+    /// The partition whose sweep found the entry, as `topic-partition`.
     pub partition: Option<String>,
-    /// When it was first seen.
+    /// The time at which the entry was first seen.
     pub since_ms: Option<i64>,
-    /// The earliest time of its deletion.
+    /// The earliest deletion time. `None` for directories, which are never deleted.
     pub deleted_after_ms: Option<i64>,
 }
 
-/// Notes the partition's unlisted objects. Returns those that may be deleted.
+/// Quarantines the partition's unlisted objects. Returns the objects that may be deleted.
 pub(super) async fn sweep(host: &impl RemoteHost, survey: &Survey) -> Result<BTreeSet<ObjectId>, Failure> {
     let (Survey { id, family, listed }, remote) = (survey, host.remote());
     let (manifest, objects) = (family.manifests.get(id).ok_or(Failure::Outdated)?, remote.objects(*id)?);
-    // A generation is swept once: for the manifest that writes it, or else for the first that has inherited it.
+    // Each generation is swept by one manifest: its writer, or else the first manifest that inherited it.
     let sweeper = |generation: &u64| {
         let holders = family.manifests.iter().filter(|(_, theirs)| theirs.generations().contains(generation));
         holders.min_by_key(|(_, theirs)| theirs.generation != *generation).map(|(holder, _)| holder)
@@ -60,7 +61,7 @@ pub(super) async fn sweep(host: &impl RemoteHost, survey: &Survey) -> Result<BTr
         .map(|(object, size)| (*object, *size))
         .collect();
 
-    // An interrupted write was never a copy of anything.
+    // An unfinished upload is never a valid copy, so it needs no quarantine.
     let mut deletable = BTreeSet::new();
     for generation in &generations {
         let files = objects.bucket.list_unfinished(&directory_of(*id, *generation)).await?;
@@ -97,7 +98,7 @@ pub(super) async fn sweep(host: &impl RemoteHost, survey: &Survey) -> Result<BTr
     Ok(deletable)
 }
 
-/// Leaves a marker for exactly these objects. Returns when each was first seen.
+/// Creates and deletes markers so that exactly `objects` have one. Returns when each object was first seen.
 async fn update_markers(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -123,7 +124,7 @@ async fn update_markers(
     Ok(since_ms)
 }
 
-/// Removes the markers of a partition that has no manifest any more.
+/// Removes the markers of a partition that no longer has a manifest.
 pub(super) async fn remove_markers(
     host: &impl RemoteHost,
     kind: MarkerKind,
@@ -133,7 +134,7 @@ pub(super) async fn remove_markers(
     delete_uncounted(host, markers.iter().map(|marker| kind.name(marker)).collect()).await
 }
 
-/// All objects and directories that the cluster does not know.
+/// Lists all objects and directories that are unknown to the cluster.
 pub async fn list(host: &impl RemoteHost) -> Result<Vec<Quarantined>, Refusal> {
     let (bucket, mut all) = (host.remote().bucket()?, BTreeMap::new());
     for Marker { id, object, time_ms } in MarkerKind::Quarantine.list(bucket, None).await? {
@@ -155,7 +156,8 @@ pub async fn list(host: &impl RemoteHost) -> Result<Vec<Quarantined>, Refusal> {
     Ok(all.into_values().chain(topics).collect())
 }
 
-/// The directories of topics that the metadata neither has nor has deleted. Those of another backup would all look like that.
+/// Returns the directories of topics that are neither present nor recorded as deleted in the metadata.
+/// Returns none if the bucket holds several backups, because the other backups' topics would all match.
 async fn unknown_topics(host: &impl RemoteHost, limit: usize) -> Result<Vec<String>, RemoteError> {
     let bucket = host.remote().bucket()?;
     if backups(bucket).await?.len() > 1 {

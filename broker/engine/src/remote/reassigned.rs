@@ -1,6 +1,7 @@
-//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified, and keeps the others as strays.
+//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified, and keeps the
+//! others as strays.
 //!
-//! All records are read. That is as much as the new replicas would have copied without tiering.
+//! Verification reads all records, which costs as much as the new replicas would have copied without tiering.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,7 +37,8 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Returns the backoff in ms if a replica has to wait. It resumes at its entry in `verified_ends`.
+/// Verifies and deletes the reassigned replicas. Returns the backoff in ms if one must be retried; its
+/// verification then resumes at its offset in `verified_ends`.
 async fn release_all<H: RemoteHost>(
     host: &Rc<H>,
     verified_ends: &mut BTreeMap<PathBuf, Offset>,
@@ -79,14 +81,16 @@ async fn delete(host: &impl RemoteHost, replica: &ReassignedReplica) -> Result<(
     Ok(())
 }
 
-/// The manifest, once the current leader has opened it. From then on it lists all records that the leader lacks.
+/// Returns the manifest if the current leader has opened it. Only then does it list all records that the
+/// leader lacks.
 async fn opened_manifest<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<Manifest, Failure> {
     let leader_epoch = host.partition_state(&id).ok_or(Failure::Outdated)?.leader_epoch;
     let manifest = catalog::send(host, id, Command::Describe).await.map_err(Failure::Catalog)?;
     manifest.filter(|manifest| manifest.leader_epoch >= leader_epoch).ok_or(Failure::Outdated)
 }
 
-/// Fails with [`Failure::LastCopy`] if one of its chunks is damaged, and leaves a marker for the leader.
+/// Verifies a replica's chunks. If one is damaged, writes a marker for the leader and fails with
+/// [`Failure::LastCopy`].
 async fn verify<H: RemoteHost>(
     host: &Rc<H>,
     replica: &ReassignedReplica,

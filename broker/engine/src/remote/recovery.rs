@@ -1,8 +1,9 @@
 //! Rebuilds a partition's manifest before its leader opens it, if the catalog has lost it or is behind.
 //!
-//! The sources are the manifest that the leader still has in memory, the newest restore point, and the footers of later chunks. Offsets
-//! that none of them accounts for get a [placeholder](storage::remote::Extent::lost), so they are reported as missing instead of being
-//! skipped. A log that may have lost its end also gets the records that the point has in its packs.
+//! The sources are the manifest that the leader still has in memory, the newest restore point, and the
+//! footers of later chunks. Offsets that none of them accounts for get a
+//! [placeholder](storage::remote::Extent::lost), so they are reported as missing instead of being skipped. A
+//! log that may have lost its end also gets the records that the point has in its packs.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,7 +26,7 @@ const LOGGER: &str = "broker::remote";
 
 /// How long recoveries share one listing of the points.
 const LISTING_TICKS: i64 = 5;
-/// How long they share its indexes.
+/// How long recoveries share the loaded indexes of a point.
 const CACHE_TICKS: i64 = 60;
 
 /// The shard's logs in the newest restore point.
@@ -37,19 +38,20 @@ struct Newest {
 
 struct Cached {
     listed_ms: MonotonicMs,
-    /// The shard's partitions at the time.
+    /// The shard's partitions when the point was loaded.
     wanted: BTreeSet<TopicIdPartition>,
     newest: Option<Rc<Newest>>,
 }
 
-/// Many logs of a shard recover concurrently, and reading a point's indexes takes many requests.
+/// Caches the newest point, because many logs of a shard recover concurrently and reading its indexes takes
+/// many requests.
 #[derive(Default)]
 pub(super) struct State {
     loading: tokio::sync::Mutex<()>,
     cached: RefCell<Option<Cached>>,
 }
 
-/// Frees what no recovery has used recently.
+/// Drops the cached point if no recovery has used it recently.
 pub(super) fn tick(host: &impl RemoteHost) {
     let (remote, now_ms) = (host.remote(), host.now_ms());
     remote
@@ -86,7 +88,7 @@ async fn load(host: &impl RemoteHost, known: Option<Cached>) -> Result<Cached, R
                 .and_then(|known| known.newest.as_ref())
                 .is_some_and(|newest| newest.point.id == id)
             {
-                return Ok(Cached { listed_ms: host.now_ms(), ..known.expect("it has a point") });
+                return Ok(Cached { listed_ms: host.now_ms(), ..known.expect("the cache entry was checked above") });
             }
             let point = match archive.point(id).await {
                 Err(error) if error.is_damage() => continue,
@@ -100,7 +102,8 @@ async fn load(host: &impl RemoteHost, known: Option<Cached>) -> Result<Cached, R
     Ok(Cached { listed_ms: host.now_ms(), wanted, newest: None })
 }
 
-/// Brings the catalog's manifest up to date if there is a sign that it is not. Returns the manifest to store if it has none.
+/// Rebuilds the catalog's manifest if it appears to be lost or stale. Returns the initial manifest to store
+/// if the catalog has none.
 pub(super) async fn check_catalog<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -118,7 +121,8 @@ pub(super) async fn check_catalog<H: RemoteHost>(
             Some(known) => {
                 known.end < log.local_start_offset()
                     || log.manifest().is_some_and(|held| held.is_ahead_of(known))
-                    // The first leader after an unclean election. A clone starts like that, but has lost nothing.
+                    // This is the first leader after an unclean election. A clone starts in the same state,
+                    // but has lost nothing.
                     || log.is_unverified() && !is_unopened(known) && known.leader_epoch < last_unclean_epoch
             }
         };
@@ -131,7 +135,7 @@ pub(super) async fn check_catalog<H: RemoteHost>(
     if known.leader_epoch > writer.epoch {
         return Err(Failure::Outdated);
     }
-    // With the old leader epoch, so that the next attempt starts over if this one fails.
+    // Keep the old leader epoch, so that the next attempt starts over if this one fails.
     let stored =
         writer.fence_others(host, Manifest { leader_epoch: known.leader_epoch, ..empty.clone() }).await?;
     let rebuilt = Rebuild::new(host, writer, stored.clone()).run(true).await?;
@@ -147,9 +151,9 @@ struct Rebuild<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     writer: &'a Writer<H::Disk>,
     manifest: Manifest,
-    /// Where the chunks after the manifest's end would be.
+    /// The generation to search for chunks beyond the manifest's end.
     generation: u64,
-    /// The bucket may have records beyond the end of the log.
+    /// Whether the bucket may have records beyond the end of the log.
     may_lack_end: bool,
 }
 
@@ -190,7 +194,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         } else {
             self.search().await?
         };
-        // Retention may have overtaken the first upload, or uploads that are disabled.
+        // Retention may have deleted records before the first upload, or while uploads are disabled.
         let is_local_only = self.manifest.last_epoch.is_none()
             || log.config().tiering.is_some_and(|tiering| tiering.is_copy_disabled);
         if chunks.is_empty()
@@ -218,7 +222,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
             && rescue::upload_last_copies(self.host, self.writer, &self.manifest, &mut chunks).await?;
         if (is_rescued || self.manifest != original) && !chunks.is_empty() {
             let lost = chunks.iter().filter(|chunk| chunk.is_lost()).count();
-            // Only through pages can a writer list the chunks of others.
+            // A writer can list the chunks of other writers only through pages.
             self.manifest.extents = pages::write(&**self.host, log.id(), &self.manifest, &chunks).await?;
             let (partition, tiered_end) = (name_of(log), self.manifest.end.0);
             broker_log::warn!(
@@ -231,7 +235,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         Ok(self.manifest)
     }
 
-    /// While uploads are disabled, a point's manifest ends at the cut. That must not hide records that the log has.
+    /// Returns the manifest of a saved log. While uploads are disabled, that manifest ends at the cut, so its
+    /// end is lowered to avoid hiding local records.
     fn manifest_of(&self, saved: &SavedLog) -> Option<Manifest> {
         let (log, mut manifest) = (&self.writer.log, saved.manifest.clone()?);
         if manifest.last_epoch.is_none() && manifest.end <= log.offsets().log_end_offset {
@@ -251,7 +256,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         self.generation = copy.generation;
     }
 
-    /// Without any manifest, the chunks are the partition's only if no clone, predecessor or earlier manifest can have written them.
+    /// Searches the bucket when no manifest is available. Accepts the chunks only if no clone, predecessor or
+    /// earlier manifest can have written them.
     async fn search(&mut self) -> Result<(Vec<FoundChunk>, Offset), Failure> {
         let (id, local_start) = (self.writer.log.id(), self.writer.log.local_start_offset());
         let objects = self.host.remote().objects(id)?;
@@ -279,7 +285,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         Ok((found, end))
     }
 
-    /// The chunks that may follow the manifest's end, and how far they have to reach.
+    /// Returns the chunks that may follow the manifest's end, and the offset up to which they must cover the
+    /// log.
     fn continuation(&self, mut found: Vec<FoundChunk>) -> (Vec<FoundChunk>, Offset) {
         found.retain(|chunk| self.may_follow(chunk.extent.end, chunk.last_epoch));
         let ends = found.iter().map(|chunk| chunk.extent.end).filter(|_| self.may_lack_end);
@@ -287,7 +294,8 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         (found, end)
     }
 
-    /// Whether records that end like this are of the partition's history, and not of one that an earlier unclean election has ended.
+    /// Returns whether records that end at `end` in `last_epoch` belong to the partition's history, rather
+    /// than to one discarded by an earlier unclean election.
     fn may_follow(&self, end: Offset, last_epoch: LeaderEpoch) -> bool {
         let log = &self.writer.log;
         end > self.manifest.end
@@ -302,7 +310,7 @@ impl<'a, H: RemoteHost> Rebuild<'a, H> {
         chunks.extend(entries.iter().map(|entry| entry.extent));
     }
 
-    /// The records that only the point's packs have, as chunks.
+    /// Uploads the records that exist only in the point's packs as chunks.
     async fn tail(
         &self,
         newest: &Newest,

@@ -5,9 +5,9 @@
 //! | the local log | automatically |
 //! | unlisted chunks of the same generation with the same end, size and newest timestamp | automatically |
 //! | any other unlisted chunks | by `log rebuild` |
-//! | none | `log repair` gives the offsets up |
+//! | none | `log repair` accepts the loss |
 //!
-//! A replaced object never becomes garbage. It goes by way of the [quarantine](super::quarantine).
+//! A replaced object never becomes garbage. It is deleted through the [quarantine](super::quarantine).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,29 +27,28 @@ use crate::repair::Loss;
 
 const LOGGER: &str = "broker::remote";
 
-/// What `log rebuild` finds, and does.
+/// The result of `log rebuild`.
 #[derive(Debug, Clone, Default)]
 pub struct RebuildPlan {
-    /// The missing offsets that each generation has.
+    /// The missing offsets that each generation can supply.
     pub available: BTreeMap<u64, Vec<Range<Offset>>>,
-    /// The generations that are used, in this order.
+    /// The generations used, in order of preference.
     pub chosen: Vec<u64>,
-    /// The offsets that none of those has.
+    /// The offsets that no chosen generation can supply.
     pub missing: Vec<Range<Offset>>,
 }
 
-/// What an operator asks of `log rebuild`.
+/// The options of `log rebuild`.
 #[derive(Debug, Clone)]
 pub struct RebuildOptions {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Where to take missing offsets from, in this order.
+    /// The generations to take missing offsets from, in order of preference.
     pub generations: Vec<u64>,
-    /// Changes nothing.
+    /// Performs a dry run.
     pub validate_only: bool,
 }
 
-/// Changes to the chunks of a manifest. The caller holds `editing`.
+/// Pending changes to the chunks of a manifest. The caller must hold `edit_lock`.
 struct Edit<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     writer: &'a Writer<H::Disk>,
@@ -82,7 +81,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         pages::rewrite(self.host, self.writer, (self.manifest, &self.inventory.chunks), &self.chunks).await
     }
 
-    /// The runs of damaged entries that are still listed, each with the generation of its last one.
+    /// Returns the ranges of consecutive damaged entries, each with the generation of its last entry.
     fn holes(&self) -> Vec<(Range<Offset>, u64)> {
         let damaged: BTreeSet<_> = self.inventory.damage.iter().map(|damage| damage.extent.object).collect();
         let is_damaged = |chunk: &Extent| damaged.contains(&chunk.object);
@@ -91,7 +90,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         runs.map(|run| (run[0].start..run[run.len() - 1].end, run[run.len() - 1].object.generation)).collect()
     }
 
-    /// The chunks of these generations that the manifest does not list.
+    /// Returns the chunks of `generations` that the manifest does not list.
     async fn unlisted(&self, generations: &[u64]) -> Result<Vec<FoundChunk>, Failure> {
         let objects = self.host.remote().objects(self.writer.log.id())?;
         let mut stored = objects.list(generations).await?;
@@ -101,7 +100,8 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         Ok(found)
     }
 
-    /// Entries for a hole, from the generations in this order. The last one may end after it.
+    /// Returns entries that cover `hole`, trying `generations` in order. The last entry may extend past the
+    /// hole.
     fn cover(&self, found: &[FoundChunk], hole: &Range<Offset>, generations: &[u64]) -> Vec<FoundChunk> {
         let (own_generation, now_ms) = (self.manifest.generation, self.host.wall_clock_ms().0);
         let mut entries =
@@ -118,7 +118,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         entries
     }
 
-    /// Lists `entries` instead of a hole.
+    /// Replaces the entries of `hole` with `entries`.
     async fn fill(&mut self, hole: &Range<Offset>, entries: &[FoundChunk]) -> Result<(), Failure> {
         let mut new = Vec::new();
         for (entry, end) in
@@ -130,7 +130,7 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
         Ok(())
     }
 
-    /// Replaces a damaged entry with what is intact of it, and with what the local log has.
+    /// Replaces a damaged entry with its intact part and the records in the local log.
     async fn salvage(&mut self, old: &Extent) -> Result<(), Failure> {
         if upload::write_again(self.host, &self.writer.log, old, || self.writer.check_leadership()).await? {
             return Ok(());
@@ -158,13 +158,14 @@ impl<'a, H: RemoteHost> Edit<'a, H> {
     }
 }
 
-/// What distinguishes a copy of some chunks from another history with their offsets, and from a less compacted version.
+/// Returns the end offset, size and newest timestamp of `chunks`. These distinguish a true copy from a
+/// divergent history and from a less compacted version.
 fn summary(chunks: &[Extent]) -> (Option<Offset>, u64, Option<i64>) {
     let newest = chunks.iter().map(|chunk| chunk.max_timestamp).max();
     (chunks.last().map(|last| last.end), chunks.iter().map(|chunk| chunk.bytes).sum(), newest)
 }
 
-/// Repairs what needs no operator. Returns whether there was any.
+/// Performs the automatic repairs. Returns whether any chunk was replaced.
 pub(super) async fn replace_damaged<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -217,14 +218,15 @@ fn leader<H: RemoteHost>(host: &H, id: TopicIdPartition) -> Result<Rc<Writer<H::
     writer.ok_or_else(|| Refusal::invalid("The topic is not tiered."))
 }
 
-/// The offsets of `entries` within `hole` that have chunks, or that have none.
+/// Returns the offset ranges within `hole` that `entries` covers with placeholders (`is_lost`) or with
+/// chunks.
 fn ranges(entries: &[FoundChunk], hole: &Range<Offset>, is_lost: bool) -> Vec<Range<Offset>> {
     let runs = entries.chunk_by(|a, b| a.extent.is_lost() == b.extent.is_lost());
     let runs = runs.filter(|run| run[0].extent.is_lost() == is_lost);
     runs.map(|run| run[0].extent.start..run[run.len() - 1].extent.end.min(hole.end)).collect()
 }
 
-/// All unlisted chunks, and the missing offsets that each generation has.
+/// Returns all unlisted chunks, and the missing offsets that each generation can supply.
 async fn survey<H: RemoteHost>(
     edit: &Edit<'_, H>,
 ) -> Result<(Vec<FoundChunk>, BTreeMap<u64, Vec<Range<Offset>>>), Failure> {
@@ -249,7 +251,8 @@ async fn survey<H: RemoteHost>(
     Ok((found, available))
 }
 
-/// Fills missing offsets from unlisted chunks, as a job. Runs on the shard that owns the partition.
+/// Starts or polls the job that fills missing offsets from unlisted chunks. Runs on the shard that owns the
+/// partition.
 pub async fn rebuild<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
@@ -272,7 +275,7 @@ async fn rebuild_now<H: RemoteHost>(host: &Rc<H>, options: &RebuildOptions) -> R
     for (hole, _) in edit.holes() {
         let entries = edit.cover(&found, &hole, &chosen);
         missing.extend(ranges(&entries, &hole, true));
-        // A placeholder must not take the place of a chunk that is intact in part.
+        // A placeholder must not replace a partly intact chunk.
         let is_partly_intact = inventory.damage.iter().any(|damage| {
             hole.contains(&damage.extent.start)
                 && damage.offsets != (damage.extent.start.max(manifest.log_start)..damage.extent.end)
@@ -291,13 +294,13 @@ async fn rebuild_now<H: RemoteHost>(host: &Rc<H>, options: &RebuildOptions) -> R
     Ok(RebuildPlan { available, chosen, missing })
 }
 
-/// Whether `log repair` means tiered records with these offsets.
+/// Returns whether the offsets of a `log repair` request refer to tiered records.
 pub fn is_tiered_loss<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>, loss: &Loss) -> bool {
     log.config().tiering.is_some() && loss.start < loss.end && loss.end <= log.local_start_offset()
         || super::missing_offsets(host, log).contains(&(loss.start..loss.end))
 }
 
-/// Fails if the local records that `log repair` would give up are in chunks without known damage.
+/// Fails if the records that `log repair` would declare lost are in chunks without known damage.
 pub fn check_bucket_lacks<H: RemoteHost>(
     host: &H,
     log: &PartitionLog<H::Disk>,
@@ -312,7 +315,8 @@ pub fn check_bucket_lacks<H: RemoteHost>(
     Ok(())
 }
 
-/// Gives up offsets whose chunk is damaged, along with its other damaged offsets. Its intact records stay.
+/// Accepts the loss of a damaged range, and of all other damaged ranges in the same chunk. Keeps the chunk's
+/// intact records.
 pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), Refusal> {
     let writer = leader(&*host, loss.id)?;
     let checked = check(&host, &writer).await?;
@@ -325,7 +329,7 @@ pub async fn accept_loss<H: RemoteHost>(host: Rc<H>, loss: Loss) -> Result<(), R
         .iter()
         .find(|damage| damage.offsets == (loss.start..loss.end))
         .cloned();
-    // It went with an earlier range of its chunk, or was repaired since.
+    // The range was removed with an earlier range of its chunk, or has been repaired.
     let Some(damage) = damage else { return Ok(()) };
     let overlaps = |ranges: &Vec<Range<Offset>>| {
         ranges.iter().any(|range| range.start < loss.end && loss.start < range.end)

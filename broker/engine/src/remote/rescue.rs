@@ -1,4 +1,5 @@
-//! A log that lacks the tiered end is replaced by the bucket's records. Before that, it replaces the chunks that are damaged.
+//! Repairs damaged chunks from a local log that is about to be discarded because it does not reach the tiered
+//! end.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,7 +11,8 @@ use super::state::{Failure, new_nonce};
 use super::writer::Writer;
 use super::{RemoteHost, copy, upload};
 
-/// Reads the `chunks` whose records the log has too, and uploads those of damaged ones again. Returns whether any was replaced.
+/// Verifies the `chunks` that overlap the local log, and re-uploads the records of damaged ones. Returns
+/// whether any chunk was replaced.
 pub(super) async fn upload_last_copies<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -61,7 +63,7 @@ pub(super) async fn upload_last_copies<H: RemoteHost>(
     Ok(std::mem::replace(chunks, listed) != *chunks)
 }
 
-/// Uploads the log's records with these offsets, as far as it has no damage itself.
+/// Uploads the local records in `offsets`, up to the first missing range.
 async fn upload_range<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,

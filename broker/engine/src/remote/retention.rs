@@ -1,4 +1,5 @@
-//! Applies `retention.ms` and `retention.bytes` to both tiers. The manifest's log start moves first, and the local one follows it.
+//! Applies `retention.ms` and `retention.bytes` to both tiers. The manifest's log start advances first, then
+//! the local log start.
 
 use std::rc::Rc;
 
@@ -8,7 +9,7 @@ use super::state::{Failure, proven_now_ms};
 use super::writer::Writer;
 use super::{RemoteHost, probe};
 
-/// Deletes expired records, also while the bucket is unavailable.
+/// Deletes expired records, even while the bucket is unavailable.
 pub(super) async fn expire<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     let _editing = writer.editing.lock().await;
     let dropped = drop_chunks(host, writer).await;
@@ -52,7 +53,7 @@ async fn drop_chunks<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> R
         } else {
             let _transfer = host.remote().transfers.acquire().await;
             match host.remote().downloads()?.chunks(log.id(), &first).await {
-                // The chunks of a lost page go by way of the quarantine.
+                // The chunks of a lost page are deleted through the quarantine.
                 Err(_) if first.end <= manifest.log_start => {
                     writer.abandon().await;
                     vec![first]

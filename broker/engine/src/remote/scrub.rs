@@ -1,8 +1,9 @@
 //! Finds the damaged chunks of the logs that this shard leads.
 //!
-//! A *check* lists a partition's objects, which finds those that are missing or truncated, and has them [repaired](super::repair). The
-//! *scrub* reads all chunks at a low rate. What it, a consumer or an eviction finds corrupt is a *suspect*: each check reads it again,
-//! and markers in the bucket report damage among the replicas.
+//! A *check* lists a partition's objects to find missing or truncated ones, and [repairs](super::repair)
+//! them. The *scrub* reads all chunks at a low rate. A chunk that the scrub, a consumer or an eviction finds
+//! corrupt becomes a *suspect*, which each check rereads. Replicas report damage to each other through
+//! markers in the bucket.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,47 +24,48 @@ const LOGGER: &str = "broker::remote";
 
 /// A shard lists about this many objects per tick, which is one request.
 const OBJECTS_PER_TICK: usize = 1_000;
-/// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
+/// The maximum delay of the first pass, so that frequently restarted brokers also scrub.
 const FIRST_DELAY_MS: i64 = 600_000;
-/// What reading a footer counts as.
+/// The bytes charged to the scrub rate for reading a footer.
 const CHUNK_COST_BYTES: usize = 256 << 10;
-/// Between two checks that fail.
+/// The backoff after a failed check.
 const RETRY_TICKS: i64 = 30;
-/// Between two listings of all markers.
+/// The interval between two listings of all markers.
 const MARKER_TICKS: i64 = 60;
 const ALL_OFFSETS: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 
-/// What a leader knows about the damage of its chunks.
+/// A leader's record of its damaged and suspect chunks.
 #[derive(Default)]
 pub(super) struct Condition {
-    /// What the last check has found, and could not repair.
+    /// The damage that the last check could not repair.
     pub damage: RefCell<Vec<RemoteDamage>>,
-    /// Why the last check has failed.
+    /// The error of the last check, if it failed.
     pub failure: RefCell<Option<String>>,
-    /// With the offsets to read again. The footer is read in any case.
+    /// The suspect chunks, with the offsets to reread. The footer is always read.
     suspects: RefCell<BTreeMap<ObjectId, Range<Offset>>>,
-    /// `None` until they are listed.
+    /// The damage markers in the bucket. `None` until they are listed.
     markers: RefCell<Option<Vec<Marker>>>,
-    /// `None` if a check is due immediately.
+    /// The time of the last check. `None` if a check is due immediately.
     checked_ms: Cell<Option<MonotonicMs>>,
     checking: Mutex<()>,
 }
 
-/// A check's result, which stays valid while this lives.
+/// The result of a check. Holds the locks that keep it valid.
 pub(super) struct Checked<'a> {
     pub manifest: Rc<Manifest>,
     pub inventory: Inventory,
     _locks: (MutexGuard<'a, ()>, Option<MutexGuard<'a, ()>>),
 }
 
-/// The offsets of a log that neither its chunks nor this broker's disk have, if it leads the partition.
+/// Returns the offsets that are missing from both the bucket and the local disk. Empty unless this broker
+/// leads the partition.
 pub fn missing_offsets<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Vec<Range<Offset>> {
     let Some(writer) = host.remote().writers.borrow().get(&log.id()).cloned() else { return Vec::new() };
     let damage = writer.condition.damage.borrow();
     damage.iter().map(|damage| damage.offsets.clone()).collect()
 }
 
-/// A read of the partition's objects has failed.
+/// Marks an object as suspect after a failed read.
 pub(super) fn suspect(host: &impl RemoteHost, id: TopicIdPartition, error: &RemoteError) {
     let Some(writer) = host.remote().writers.borrow().get(&id).cloned() else { return };
     let (RemoteError::Corrupt(name, _) | RemoteError::Request { name, .. }) = error else { return };
@@ -74,7 +76,7 @@ pub(super) fn suspect(host: &impl RemoteHost, id: TopicIdPartition, error: &Remo
 }
 
 impl Condition {
-    /// Makes a check due if another broker has written the marker since they were loaded.
+    /// Schedules a check if another broker wrote `marker` after the markers were loaded.
     fn note(&self, marker: Marker) {
         if let Some(known) = self.markers.borrow_mut().as_mut().filter(|known| !known.contains(&marker)) {
             known.push(marker);
@@ -82,7 +84,7 @@ impl Condition {
         }
     }
 
-    /// Makes a check due. After a mere failure of a request, it only has to show that the object can be read.
+    /// Schedules a check. If only a request failed, the check merely confirms that the object is readable.
     fn suspect(&self, object: ObjectId, is_corrupt: bool) {
         let mut suspects = self.suspects.borrow_mut();
         let offsets = suspects.entry(object).or_insert(Offset::ZERO..Offset::ZERO);
@@ -93,7 +95,7 @@ impl Condition {
     }
 }
 
-/// Whether this or an earlier leader has found the chunk corrupt.
+/// Returns whether this or an earlier leader has marked the chunk as suspect.
 pub(super) async fn is_suspect<H: RemoteHost>(
     host: &H,
     writer: &Writer<H::Disk>,
@@ -113,7 +115,8 @@ async fn load_markers<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Resu
     Ok(())
 }
 
-/// Checks each partition once per retention check, as far as one listing per tick allows. Those with markers come first.
+/// Checks each partition once per retention check interval, at no more than one listing per tick. Partitions
+/// with markers have priority.
 pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     let (mut marked, mut marked_ms) = (BTreeSet::new(), None);
@@ -173,7 +176,7 @@ pub(super) async fn check<'a, H: RemoteHost>(
     load_markers(&**host, writer).await?;
     let (mut editing, mut found) = (None, inspect(&**host, writer).await?);
     if !found.1.damage.is_empty() {
-        // Retention or compaction may have dropped the objects since.
+        // Inspect again under the lock, in case retention or compaction dropped the objects concurrently.
         editing = Some(writer.editing.lock().await);
         found = inspect(&**host, writer).await?;
         probe::check_right_bucket(&**host).await?;
@@ -261,7 +264,7 @@ async fn publish<H: RemoteHost>(
     Ok(())
 }
 
-/// Waits as long as reading `bytes` takes at the scrub's rate.
+/// Sleeps for the time that reading `bytes` takes at the scrub rate.
 pub(super) async fn pace(host: &impl RemoteHost, bytes: usize) {
     host.sleep(Duration::from_secs_f64(bytes as f64 / host.remote().settings.scrub_bytes_per_second as f64))
         .await;
@@ -295,14 +298,14 @@ pub(super) async fn run_passes<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Restarts must not keep the same chunks from their turn.
+/// Rotates `items` randomly, so that frequent restarts do not always skip the same chunks.
 fn rotated<T>(host: &impl RemoteHost, mut items: Vec<T>) -> Vec<T> {
     let first = host.random_bits() as usize % items.len().max(1);
     items.rotate_left(first);
     items
 }
 
-/// Returns whether the chunk is intact. Otherwise a check is due.
+/// Reads a chunk and returns whether it is intact. Schedules a check if it is not.
 async fn read<H: RemoteHost>(
     host: &H,
     writer: &Writer<H::Disk>,
@@ -322,8 +325,8 @@ async fn read<H: RemoteHost>(
     is_intact
 }
 
-/// For `log verify`: reads the chunk with `from`, or the next one, if this broker leads the partition. Returns the next offset, and
-/// whether a chunk was damaged.
+/// Runs one step of `log verify` on the leader: reads the first chunk that ends after `from`. Returns the
+/// next offset, and whether the chunk is damaged.
 pub async fn verify_from<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -342,7 +345,7 @@ pub async fn verify_from<H: RemoteHost>(
     if let Some(chunk) = chunk
         && read(&**host, &writer, chunk, async |_| ()).await
     {
-        // An object that was put back is no longer damage.
+        // Clear the recorded damage if the object has been restored.
         if writer
             .condition
             .damage

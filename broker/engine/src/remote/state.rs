@@ -23,57 +23,56 @@ use crate::replication::Pace;
 
 const LOGGER: &str = "broker::remote";
 
-/// Partitions that use the bucket at once, other than for reads.
+/// The maximum number of partitions that use the bucket concurrently, excluding consumer reads.
 const TRANSFERS_MAX: usize = 8;
-/// Commands to catalogs in flight.
+/// The maximum number of catalog commands in flight.
 const COMMANDS_MAX: usize = 256;
-/// Manifests that are rebuilt concurrently.
+/// The maximum number of concurrent manifest rebuilds.
 const RECOVERIES_MAX: usize = 8;
-/// The longest time between two leases.
+/// The maximum interval between lease renewals.
 const LEASE_TICKS: i64 = 20;
 
-/// Sizes and intervals. The simulator's are small.
+/// The sizes and intervals of tiered storage. The simulator uses small values.
 #[derive(Debug, Clone)]
 pub struct RemoteSettings {
-    /// How often due work is started.
+    /// The scheduling interval of background work.
     pub tick_ms: i64,
     /// This shard's memory for uploads and downloads.
     pub memory_bytes: usize,
-    /// The size at which a chunk ends, and is uploaded at once.
+    /// The target chunk size. A full chunk is uploaded immediately.
     pub chunk_bytes: usize,
     /// The size of the parts of a multipart upload.
     pub part_bytes: usize,
-    /// The size at which a block ends.
+    /// The target size of a block within a chunk.
     pub block_bytes: usize,
-    /// How long records wait for their upload if they fill a part.
+    /// The upload delay for records that fill at least one part.
     pub upload_interval_ms: i64,
-    /// How long they wait otherwise.
+    /// The upload delay for smaller amounts.
     pub upload_delay_max_ms: i64,
-    /// So many chunks move to a page when a manifest has twice as many.
+    /// The number of chunks moved to a page when a manifest has twice as many inline.
     pub recent_chunks: usize,
-    /// The capacity of a page.
+    /// The maximum number of chunks in a page.
     pub page_chunks: usize,
-    /// Between two retention checks.
+    /// The interval between retention checks.
     pub retention_interval_ms: i64,
-    /// How long garbage stays for readers with an older manifest.
+    /// How long garbage is kept for readers with an older manifest.
     pub delete_delay_ms: i64,
-    /// Between two searches for orphans.
+    /// The interval between sweeps for orphaned objects.
     pub sweep_interval_ms: i64,
-    /// How long unlisted objects stay, and those of a predecessor.
+    /// How long unlisted objects and a predecessor's objects are kept.
     pub quarantine_ms: i64,
-    /// How fast this shard reads objects to verify them; 0 if it does not.
+    /// This shard's read rate for verifying objects. 0 disables the scrub.
     pub scrub_bytes_per_second: u64,
-    /// Between two passes of the scrub.
+    /// The interval between scrub passes.
     pub scrub_interval_ms: i64,
-    /// Names the cluster in the bucket, instead of its id.
+    /// The cluster's name in the bucket. Defaults to the cluster id.
     pub cluster_name: Option<String>,
-    /// This machine.
     pub host_name: String,
-    /// Between two restore points; 0 disables them.
+    /// The interval between restore points. 0 disables them.
     pub point_interval_ms: i64,
     /// How far back a restore can go.
     pub point_retention_ms: i64,
-    /// After so many points a log is packed anew, so that old packs can go.
+    /// The number of points after which a log is fully repacked, so that old packs can be deleted.
     pub base_rounds: u64,
     /// Whether the controller enables tiering for all topics.
     pub tiers_all_topics: bool,
@@ -84,7 +83,6 @@ pub struct RemoteSettings {
 }
 
 impl RemoteSettings {
-    /// Those of a broker.
     pub fn of(info: &BrokerInfo) -> Self {
         let (config, ms) = (&info.config, |ms: u64| ms.min(i64::MAX as u64 / 2) as i64);
         RemoteSettings {
@@ -114,7 +112,7 @@ impl RemoteSettings {
         }
     }
 
-    /// How often the controller looks after restore points, also if they are disabled.
+    /// The interval of the controller's restore point maintenance, which runs even if points are disabled.
     pub(super) fn listing_interval_ms(&self) -> i64 {
         if self.point_interval_ms > 0 { self.point_interval_ms } else { 60 * self.tick_ms }
     }
@@ -128,7 +126,7 @@ impl RemoteSettings {
     }
 }
 
-/// Why tiering makes no progress.
+/// An error that keeps tiered storage from making progress.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error(transparent)]
@@ -159,7 +157,7 @@ pub(super) enum Failure {
     Step(String),
 }
 
-/// See the module.
+/// The tiered storage state of one shard.
 pub struct Remote<H: Host> {
     /// The partitions of `__remote_logs` that the shard leads.
     pub catalogs: Coordinators<H, Catalog>,
@@ -167,7 +165,7 @@ pub struct Remote<H: Host> {
     pub(super) backup: super::backup::State<H::Disk>,
     pub(super) health: super::health::Health,
     pub(super) recovery: super::recovery::State,
-    /// When the reads of evictions will have used up the scrub's rate.
+    /// The time up to which eviction reads have consumed the scrub rate.
     pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
     pub(super) recoveries: Semaphore,
@@ -175,7 +173,8 @@ pub struct Remote<H: Host> {
     pub(super) compactions: Counter,
     pub(super) connection: OnceCell<(Rc<dyn Bucket>, Rc<Downloads>)>,
     pub(super) writers: RefCell<BTreeMap<TopicIdPartition, Rc<Writer<H::Disk>>>>,
-    /// The brokers that have written to the bucket, or why it does not work. `None` before the first probe.
+    /// The result of the last probe: the brokers that have written to the bucket. `None` before the first
+    /// probe.
     pub(super) probed: RefCell<Option<Result<BTreeSet<BrokerId>, RemoteError>>>,
     pub(super) probe_wanted: Rc<WakeSignal>,
     pub(super) upload_memory: Budget,
@@ -193,7 +192,7 @@ pub struct Remote<H: Host> {
 }
 
 impl<H: Host> Remote<H> {
-    /// Does nothing until it is [started](super::start).
+    /// Creates the state. No work runs until tiered storage is [started](super::start).
     pub fn new(settings: RemoteSettings) -> Self {
         Remote {
             catalogs: Coordinators::default(),
@@ -317,10 +316,10 @@ impl<H: Host> Remote<H> {
     }
 }
 
-/// Waits until a quota allows `bytes`, and takes them.
+/// Waits until `quota` is available, then charges `bytes` to it.
 pub(super) async fn take_quota(host: &impl Host, pace: &Pace, bytes: usize) {
     while let ms @ 1.. = pace.wait_ms(host.now_ms()) {
-        // The quota may be raised meanwhile.
+        // Recheck every second, in case the quota is raised.
         host.sleep(Duration::from_millis(ms.min(1_000))).await;
     }
     pace.took(bytes);
@@ -330,21 +329,22 @@ pub(super) fn name_of(log: &storage::PartitionLog<impl storage::disk::Disk>) -> 
     format!("{}-{}", log.topic(), log.id().partition)
 }
 
-/// The time by which data may expire.
+/// Returns the wall clock time that is safe to use for expiring data.
 pub(super) fn proven_now_ms(host: &impl super::RemoteHost) -> i64 {
     crate::coordinators::CoordinatorHost::<Catalog>::now(host).proven.0
 }
 
-/// Bits of a nonce that show the owner.
+/// The number of nonce bits that identify the owner.
 const OWNER_BITS: u32 = 24;
 
-/// The nonce of a new object. Two histories share a generation after a reclaim, so it shows which owner has written the object.
+/// Generates the nonce of a new object. The nonce identifies the owner, because two histories share a
+/// generation after a reclaim.
 pub(super) fn new_nonce(host: &impl super::RemoteHost) -> u64 {
     let owner = host.image().backup().map_or(0, |backup| backup.owner);
     owner << (u64::BITS - OWNER_BITS) | host.random_bits() >> OWNER_BITS
 }
 
-/// Whether no other history can have written the object.
+/// Returns whether the object can only have been written by this cluster's history.
 pub(super) fn is_own_object(host: &impl super::RemoteHost, object: &ObjectId) -> bool {
     host.image().backup().is_none_or(|backup| {
         PointId::restores_of(backup.owner) == 0

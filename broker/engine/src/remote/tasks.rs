@@ -1,4 +1,5 @@
-//! Starts the work that is due for a shard's tiered logs. Without a bucket and without such logs it never wakes.
+//! Schedules the background work for a shard's tiered logs. The scheduler never wakes on a shard without a
+//! bucket or tiered logs.
 
 use std::rc::{Rc, Weak};
 
@@ -13,10 +14,11 @@ use super::{
     RemoteHost, backup, collector, eviction, health, probe, reassigned, recovery, retention, scrub, upload,
 };
 
-/// A failover or a broker's start explains so many consecutive failures, other than those of the bucket.
+/// The number of consecutive failures expected during a failover or startup, which are not reported. Bucket
+/// errors are always reported.
 const TOLERATED_FAILURES: u32 = 10;
 
-/// Starts tiered storage. The shard's logs are open, and know who leads them.
+/// Starts tiered storage. The shard's logs must be open, with their leadership applied.
 pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
     if let Some(bucket) = bucket {
         let remote = host.remote();
@@ -28,7 +30,7 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
             memory_bytes,
         ));
         host.store().set_downloads(Rc::clone(&downloads));
-        assert!(remote.connection.set((bucket, downloads)).is_ok(), "it is started once");
+        assert!(remote.connection.set((bucket, downloads)).is_ok(), "tiered storage is started once");
         remote.is_used.set(true);
         host.spawn(Box::pin(probe::run(Rc::clone(host))));
         host.spawn(Box::pin(collector::run(Rc::clone(host))));
@@ -72,7 +74,7 @@ async fn run<H: RemoteHost>(host: Rc<H>) {
         }
         remote.is_used.set(remote.is_used.get() || !logs.is_empty());
         drop(logs);
-        // Many changes arrive together.
+        // Coalesce bursts of changes.
         host.sleep(remote.settings.ticks(1) / 20).await;
         let changed = host.store().tiered_logs_changed();
         if remote.is_used.get() {
@@ -120,7 +122,7 @@ async fn lead<H: RemoteHost>(host: Rc<H>, writer: Rc<Writer<H::Disk>>) {
 async fn work<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(), Failure> {
     while writer.log.config().tiering.is_some() {
         if writer.log.manifest().is_some_and(|manifest| manifest.end < writer.log.local_start_offset()) {
-            // Opening it again looks for the records in between.
+            // Reopening the manifest searches the bucket for the records in the gap.
             writer.abandon().await;
         }
         writer.commit(host, |_| Some(Vec::new())).await?;
@@ -144,7 +146,7 @@ async fn work<H: RemoteHost>(host: &Rc<H>, writer: &Writer<H::Disk>) -> Result<(
     writer.remove(host).await
 }
 
-/// Weak, because the shard owns its downloads.
+/// The host of the shard's downloads. The reference is weak because the shard owns them.
 struct Downloader<H>(Weak<H>);
 
 impl<H: RemoteHost> Downloader<H> {

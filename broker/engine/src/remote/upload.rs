@@ -1,5 +1,5 @@
-//! Uploads the records at the tiered end as a chunk. It reads them through the log, because segments differ between replicas and
-//! recycled files hold old records.
+//! Uploads the records at the tiered end as a chunk. It reads them through the log, because segments differ
+//! between replicas and recycled files hold old records.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use super::writer::Writer;
 use super::{RemoteHost, pages, probe};
 use crate::coordinators::CoordinatorHost;
 
-/// The end of the records to upload, if an upload is due.
+/// Returns the end offset of the records to upload, if an upload is due.
 pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Option<Offset> {
     let (settings, log) = (&host.remote().settings, &writer.log);
     let (start, end) = (log.manifest()?.end, log.uploadable_end(host.wall_clock_ms().0));
@@ -40,7 +40,8 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &Writer<H::Disk>) -> Opti
     is_due.then_some(end)
 }
 
-/// A chunk expires, and is compacted, by the age of its newest record. So its oldest must not be much older.
+/// Returns the maximum time span of a chunk. Retention and compaction use the age of its newest record, so
+/// its oldest must not be much older.
 fn span_max_ms(config: &storage::LogConfig) -> i64 {
     let retention = (config.cleanup_delete && config.retention_ms >= 0).then_some(config.retention_ms / 4);
     let compaction = config.cleanup_compact.then_some(config.max_compaction_lag_ms / 2);
@@ -70,7 +71,8 @@ pub(super) async fn upload<H: RemoteHost>(
     added
 }
 
-/// Writes one chunk of the log from `offsets.start` on, until it has `max_bytes`. Returns it with the epoch of its last batch.
+/// Uploads the log from `offsets.start` as one chunk, stopping at `max_bytes`. Returns its extent and the
+/// epoch of its last batch.
 pub(super) async fn write_chunk<H: RemoteHost>(
     host: &Rc<H>,
     writer: &Writer<H::Disk>,
@@ -87,8 +89,8 @@ pub(super) async fn write_chunk<H: RemoteHost>(
     Ok((extent, last_epoch))
 }
 
-/// Writes a damaged chunk again under its name, which also brings it back for clones and restore points. Returns false if the log does
-/// not yield a chunk with the same description.
+/// Re-uploads a damaged chunk under the same name, which also repairs it for clones and restore points.
+/// Returns false if the log does not yield an identical extent.
 pub(super) async fn write_again<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -130,7 +132,7 @@ async fn stage_chunk<'a, H: RemoteHost>(
         take_quota(&**host, &settings.copy_pace, read.bytes).await;
         next = read.next_offset;
         for batch in read.slices.iter().flat_map(|slice| protocol::records::iter_batches(slice)) {
-            // Placeholders of leader epochs are for replicas, and no replica copies a chunk.
+            // Only replicas need leader epoch placeholders, and they never replicate from chunks.
             if let Some(batch) =
                 Some(batch?).filter(|batch| !batch.is_placeholder() || batch.next_offset() >= end.0)
             {

@@ -1,4 +1,4 @@
-//! A leader's changes to the manifest of its partition, one at a time.
+//! Serializes a leader's changes to the manifest of its partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,35 +17,35 @@ use super::{RemoteHost, catalog, recovery, scrub};
 
 const LOGGER: &str = "broker::remote";
 
-/// One leadership of a tiered partition.
+/// The tiering state of a partition's leader for one leader epoch.
 pub(super) struct Writer<D: Disk> {
     pub log: PartitionLog<D>,
     pub epoch: LeaderEpoch,
     pub condition: scrub::Condition,
-    /// Held during a command.
+    /// Held while a catalog command is in flight.
     lock: Mutex<()>,
     /// Held while listed chunks are moved, replaced or removed.
     pub editing: Mutex<()>,
     pub next_compaction_ms: Cell<MonotonicMs>,
-    /// The offsets that clones wait for, and since when, by token.
+    /// The flushes that clones are waiting for, by token: the target offset and the start time.
     pub flushes: RefCell<BTreeMap<u64, (Offset, MonotonicMs)>>,
-    /// Whether the log's manifest is the catalog's. A failure clears it.
+    /// Whether the log's manifest matches the catalog's. Cleared on failure.
     pub is_open: Cell<bool>,
-    /// Tiering is disabled, and the catalog has no manifest.
+    /// Whether tiering is disabled and the manifest's removal is complete.
     pub is_removed: Cell<bool>,
-    /// When its task may run again; never while it is running.
+    /// The earliest time of the next leader task. `NEVER` while one is running.
     pub resumes_ms: Cell<MonotonicMs>,
-    /// Consecutive failures of its task.
+    /// The number of consecutive failures of the leader task.
     pub failures: Cell<u32>,
     pub next_retention_ms: Cell<MonotonicMs>,
-    /// After a failure: when chunks are verified again for a damaged log or a reassignment.
+    /// The earliest retry of a failed chunk verification for a damaged log or a reassignment.
     pub next_verification_ms: Cell<MonotonicMs>,
-    /// Since when records have been ready for an upload.
+    /// The time since which records have been waiting for upload.
     pub waiting_since_ms: Cell<Option<MonotonicMs>>,
 }
 
 impl<D: Disk> Writer<D> {
-    /// The writer of a log, if this broker leads it.
+    /// Returns the log's writer, creating it if necessary. `None` unless this broker is the leader.
     pub fn of(host: &impl RemoteHost<Disk = D>, log: &PartitionLog<D>) -> Option<Rc<Self>> {
         let (epoch, mut writers) = (log.led_in()?, host.remote().writers.borrow_mut());
         if let Some(known) =
@@ -77,12 +77,12 @@ impl<D: Disk> Writer<D> {
         (self.log.led_in() == Some(self.epoch)).then_some(()).ok_or(Failure::Outdated)
     }
 
-    /// Whether the log may have lost its end, and has no other replica.
+    /// Returns whether the log may have lost its tail and has no other replica.
     pub fn has_lost_end(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }
 
-    /// About how many bytes are only on local disks.
+    /// Estimates the bytes that have not been uploaded.
     pub fn untiered_bytes(&self) -> u64 {
         let Some(manifest) = self.log.manifest() else { return 0 };
         let from = manifest.end.max(self.log.local_start_offset());
@@ -107,14 +107,14 @@ impl<D: Disk> Writer<D> {
         manifest
     }
 
-    /// A manifest without records, which starts at `log_start`.
+    /// Creates an empty manifest that starts at `log_start`.
     pub fn new_manifest(&self, host: &impl RemoteHost, log_start: Offset) -> Manifest {
         let tiering_epoch = self.log.config().tiering_epoch;
         let generation = Manifest::new_generation(tiering_epoch, host.random_bits());
         Manifest { tiering_epoch, ..Manifest::new(generation, self.epoch, log_start) }
     }
 
-    /// Becomes the manifest's writer. `initial` is stored if the catalog has none.
+    /// Opens the manifest, which fences earlier writers. Stores `initial` if the catalog has no manifest.
     pub async fn fence_others(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
@@ -142,7 +142,8 @@ impl<D: Disk> Writer<D> {
             self.verify(host, &manifest).await?;
         }
         if self.has_lost_end() && self.log.offsets().log_end_offset < manifest.end {
-            // The only replica has lost its end. It stays incomplete, but lacks only what the bucket lacks too.
+            // The only replica has lost its tail. The log stays marked incomplete, but regains the records in
+            // the bucket.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
         }
         if !self.log.continues(manifest.end, manifest.last_epoch) {
@@ -153,7 +154,8 @@ impl<D: Disk> Writer<D> {
         Ok(manifest)
     }
 
-    /// After an unclean election the bucket wins: a log that lacks the tiered end restarts there.
+    /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that lacks
+    /// the tiered end restarts there.
     async fn verify(&self, host: &Rc<impl RemoteHost<Disk = D>>, manifest: &Manifest) -> Result<(), Failure> {
         let id = self.log.id();
         let _pause = crate::replication::replicas::pause(host, id).ok_or(Failure::Outdated)?;
@@ -170,7 +172,8 @@ impl<D: Disk> Writer<D> {
         crate::metadata::replicas::tell_again(host, self.log.id());
     }
 
-    /// Commits a change, which returns the objects that it has dropped, or `None` if it no longer applies.
+    /// Commits a change to the manifest. `change` returns the objects that it dropped, or `None` if it no
+    /// longer applies.
     pub async fn commit(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
@@ -187,7 +190,7 @@ impl<D: Disk> Writer<D> {
         Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(Failure::Outdated)?))
     }
 
-    /// The manifest that the catalog has, unless a later leader has opened it.
+    /// Returns the open manifest, which matches the catalog's unless a later leader has opened it.
     pub async fn current(&self) -> Result<Rc<Manifest>, Failure> {
         if self.failures.get() > 0 && !self.is_open.get() {
             return Err(Failure::Outdated);
@@ -197,14 +200,15 @@ impl<D: Disk> Writer<D> {
         self.log.manifest().filter(|_| self.is_open.get()).ok_or(Failure::Outdated)
     }
 
-    /// Makes an object that could not be added an orphan: the next command gets a new writer number.
+    /// Forces the next command to reopen the manifest with a new writer number, which orphans uploaded
+    /// objects that were not added.
     pub async fn abandon(&self) {
         let _lock = self.lock.lock().await;
         self.is_open.set(false);
     }
 
-    /// Deletes the remote part of a log whose tiering was disabled. Without a higher tiering epoch, the metadata merely lacks the
-    /// record that enabled it.
+    /// Deletes the remote part of a log whose tiering was disabled. Keeps the chunks unless the tiering epoch
+    /// has increased, because the metadata may only be missing the record that enabled tiering.
     pub async fn remove(&self, host: &Rc<impl RemoteHost<Disk = D>>) -> Result<(), Failure> {
         let _lock = self.lock.lock().await;
         self.log.set_manifest(None);
@@ -226,7 +230,7 @@ impl<D: Disk> Writer<D> {
     }
 }
 
-/// DeleteRecords in both tiers, without waiting for the bucket. Returns the log start offset.
+/// Applies DeleteRecords to both tiers, without waiting for the bucket. Returns the log start offset.
 pub async fn delete_records<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,

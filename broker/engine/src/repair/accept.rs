@@ -1,4 +1,5 @@
-//! AcceptLogLoss: the leader gives up on records that no replica has. Its followers then copy the gap.
+//! AcceptLogLoss: the leader accepts the loss of records that no replica has. Its followers then replicate
+//! the gap.
 
 use std::rc::Rc;
 
@@ -16,24 +17,23 @@ use crate::replication::replicas;
 
 const LOGGER: &str = "broker::repair::accept";
 
-/// The records that an operator gives up.
+/// An operator's request to accept the loss of a range of records.
 #[derive(Debug, Clone, Copy)]
 pub struct Loss {
-    /// The partition.
     pub id: TopicIdPartition,
     /// The first offset of a missing range, or the end of an incomplete log.
     pub start: Offset,
     /// The end of the missing range.
     pub end: Offset,
-    /// Even if a replica that may have them does not answer.
+    /// Proceeds even if a replica that may have the records does not respond.
     pub force: bool,
-    /// Only check.
+    /// Performs a dry run.
     pub validate_only: bool,
 }
 
 type Refusal = (ErrorCode, String);
 
-/// Runs on the shard that owns the partition.
+/// Accepts the loss of a missing range or of a log's tail. Runs on the shard that owns the partition.
 ///
 /// # Errors
 /// The broker does not lead the partition, the records are not missing, or another replica may have them.
@@ -58,7 +58,7 @@ pub async fn accept_loss<H: ControllerHost>(shard: Rc<H>, loss: Loss) -> Result<
     let damage = log.damage();
     let is_tail = damage.is_incomplete && loss.start == log.offsets().log_end_offset;
     if !is_tail {
-        // The rewrite of that segment decides what is missing, and would undo the acceptance.
+        // Rewriting a corrupt segment recomputes its missing ranges, which would undo the acceptance.
         if damage.corrupt.iter().any(|corrupt| corrupt.start < loss.end && loss.start < corrupt.end) {
             let why = "The intact records of the corrupt segment are not salvaged yet; see the broker's log.";
             return Err((ErrorCode::REPLICA_NOT_AVAILABLE, why.to_owned()));

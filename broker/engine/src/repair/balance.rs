@@ -1,5 +1,5 @@
-//! `auto_replica_rebalance_enable`: the active controller replaces the replicas of dead brokers and keeps the others balanced. Runs on
-//! shard 0 of every node, and acts while the node is the active controller.
+//! `auto_replica_rebalance_enable`: the active controller replaces the replicas of dead brokers and keeps the
+//! others balanced. Runs on shard 0 of every node, and acts while the node is the active controller.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -17,16 +17,16 @@ use crate::controller::{AutoRebalance, Controller, ControllerHost, millis};
 
 const LOGGER: &str = "broker::repair::balance";
 
-/// How often finished moves are followed by new ones, at most.
+/// The maximum interval between attempts to start new moves.
 const TICK: Duration = Duration::from_secs(1);
-/// The planner lets the shard's other tasks run after this many steps.
+/// The number of planner steps between yields to the shard's other tasks.
 const STEPS_AT_ONCE: usize = 8;
 const PLANNING_PAUSE: Duration = Duration::from_millis(1);
 
-/// What the active controller of one term remembers.
+/// The rebalancing state of the active controller, which is reset in each term.
 #[derive(Default)]
 struct Balancer {
-    /// When each fenced broker was first seen so, with its epoch.
+    /// The time at which each broker was first observed as fenced, by broker id and epoch.
     fenced_since: BTreeMap<(BrokerId, i64), MonotonicMs>,
     usage: Option<(Sizes, Room)>,
     planned: VecDeque<Move>,
@@ -49,7 +49,7 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>, settings: AutoRebalance
 }
 
 impl Balancer {
-    /// `None` if the node is not the active controller, or cannot plan now.
+    /// Plans and starts moves. Returns `None` if the node is not the active controller or cannot plan now.
     async fn tick<H: ControllerHost>(
         &mut self,
         shard: &Rc<H>,
@@ -72,7 +72,7 @@ impl Balancer {
         {
             broker_log::warn!(partitions, "canceled reassignments to brokers that are full or unregistered");
         }
-        // Sizes are measured while nothing is being copied, and the moves that start are then deducted from the room.
+        // Sizes are measured while no move is in progress. New moves are then deducted from the free space.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
         let racks = controller.look(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
         // A new controller cannot wait for a long move before it replaces a dead broker.
@@ -114,7 +114,7 @@ impl Balancer {
                 );
             }
         }
-        // A broker that restarts keeps its replicas.
+        // Do not rebalance while a broker is full or may only be restarting, so that it keeps its replicas.
         if dead.len() < self.fenced_since.len() || !full.is_empty() {
             self.planned.clear();
             return None;

@@ -1,9 +1,10 @@
-//! The repair of damaged replicas. `storage` finds damage and rewrites segments; this module connects that to the cluster.
+//! The repair of damaged replicas. `storage` finds damage and rewrites segments; this module connects that to
+//! the cluster.
 //!
-//! - `report`: tells the active controller which replicas are damaged, so that intact ones lead;
+//! - `report`: reports damaged replicas to the active controller, so that it elects intact ones;
 //! - `peers`: reads records from the other replicas, and serves such reads;
 //! - `restore`: the task that repairs a shard's logs;
-//! - `accept`: gives up on records that no replica has, at an operator's request;
+//! - `loss`: accepts the loss of records that no replica has, at an operator's request;
 //! - `balance`, `sizes`: replaces the replicas of dead brokers and rebalances the others, if that is enabled.
 //!
 //! Repairs need format version 2. Before that, damage is only detected.
@@ -21,8 +22,9 @@ use crate::controller::{CONTROLLER_SHARD, ControllerHost};
 
 pub use accept::{Loss, accept_loss};
 
-/// Reports the damage that opening the logs has found, and starts the shard's tasks. Must precede the broker's first heartbeat: a replica
-/// that has lost the end of its log may be an eligible leader until then.
+/// Reports the damage found while opening the logs, and starts the shard's repair tasks. Must precede the
+/// broker's first heartbeat, because a replica that has lost its tail may be an eligible leader until it is
+/// reported.
 pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     if !shard.controller_config().is_standalone() {
         peers::serve(shard);
@@ -41,7 +43,7 @@ pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     shard.spawn(Box::pin(restore::run(Rc::clone(shard))));
 }
 
-/// After a restore from a backup.
+/// Marks all logs as stale if the data directory was restored from a backup.
 async fn mark_stale_logs(shard: &impl ControllerHost) -> Result<(), Box<dyn std::error::Error>> {
     if shard.read_identity()?.is_some_and(|identity| identity.has_stale_logs) {
         let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));

@@ -31,9 +31,9 @@ pub(super) struct Peers<'a, H: ControllerHost> {
     shard: &'a Rc<H>,
     links: &'a AskedNodes<H::PeerLink>,
     log: &'a PartitionLog<H::Disk>,
-    /// Those that did not answer. They are not asked again.
+    /// The peers that did not respond. They get no further requests.
     silent: RefCell<BTreeSet<BrokerId>>,
-    /// Those that may have records which they could not read.
+    /// The peers that returned an error, and may have the records.
     failed: RefCell<BTreeSet<BrokerId>>,
 }
 
@@ -42,15 +42,17 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         Peers { shard, links, log, silent: RefCell::default(), failed: RefCell::default() }
     }
 
-    /// The replicas that may have records which were unavailable.
+    /// Returns the replicas that could not be read, and so may have the missing records.
     pub fn uncertain(&self) -> Vec<BrokerId> {
         self.silent.borrow().union(&self.failed.borrow()).copied().collect()
     }
 
-    /// `None` if the peer is asked as the leader, and its log ends before `offsets`.
+    /// Reads `offsets` from one peer. Returns `None` if `from_leader` is set and the intact leader's log ends
+    /// before `offsets`.
     async fn ask(&self, peer: BrokerId, offsets: &Range<Offset>, from_leader: bool) -> Option<Fetched> {
         let unavailable = Some(Fetched::Unavailable { until: offsets.end });
-        // A truncation may be waiting for this repair. What it removes stays missing: the leader's records there contradict the log's epochs.
+        // A truncation may be waiting for this repair. Do not fetch the offsets that it will remove: the
+        // leader's records there conflict with this log's epochs.
         let asked = offsets.start..self.pending_truncation().map_or(offsets.end, |to| to.min(offsets.end));
         if self.silent.borrow().contains(&peer) || asked.is_empty() {
             return unavailable;
@@ -102,11 +104,12 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
         self.shard.replicas().get(&self.log.id())?.pending_truncation()
     }
 
-    /// Two logs with the same leader epoch at an offset are the same up to there. Where one of them was copied after compaction, its epochs
-    /// begin later; then it is enough that both know the records as committed, or that replication has matched them.
+    /// Returns whether the peer's records belong to this log's history. Two logs with the same leader epoch
+    /// at an offset are identical up to it. In a log copied after compaction, epochs begin later; it then
+    /// suffices that the records are committed on both replicas, or that replication has matched them.
     fn has_same_history(&self, response: &ReadReplicaResponse<'_>) -> bool {
         let next = Offset(response.next_offset);
-        // It may have been decided while the request was in flight.
+        // A truncation may have been scheduled while the request was in flight.
         if self.pending_truncation().is_some_and(|to| to < next) {
             return false;
         }
@@ -125,13 +128,14 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
             return Fetched::Unavailable { until };
         };
         let mut peers: Vec<_> = state.replicas.iter().filter(|id| **id != self.shard.broker_id()).collect();
-        // A compacted log is aligned with the leader's in the end.
+        // Prefer the leader, because a compacted log is eventually aligned with the leader's.
         peers.sort_by_key(|id| (**id != state.leader, !state.in_sync_replicas.contains(id)));
         let mut gap = None;
         for peer in peers {
             match self.ask(*peer, &offsets, false).await.unwrap_or(Fetched::Unavailable { until }) {
                 Fetched::Unavailable { until: theirs } => until = until.min(theirs),
-                // Without compaction a gap is a loss that this replica has accepted, and another one may not share.
+                // Without compaction, a gap is a loss that this peer has accepted. Another peer may still
+                // have the records.
                 records if !self.log.config().cleanup_compact && begins_with_gap(&records, offsets.start) => {
                     gap = gap.or(Some(records))
                 }
@@ -154,7 +158,7 @@ fn begins_with_gap(fetched: &Fetched, start: Offset) -> bool {
     matches!(fetched, Fetched::Records { batches, .. } if iter_batches(batches).flatten().next().is_none_or(|batch| batch.base_offset() > start.0))
 }
 
-/// Answers the requests that arrive at this shard. All shards have opened their logs by now.
+/// Serves the repair requests that arrive at this shard. All shards must have opened their logs.
 pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.accept_links(Purpose::Repair, move |link| {
@@ -171,7 +175,7 @@ pub(super) fn serve<H: ControllerHost>(shard: &Rc<H>) {
     });
 }
 
-/// Nothing if the request cannot be decoded.
+/// Returns the encoded response, or nothing if the request cannot be decoded.
 async fn answer<H: ControllerHost>(shard: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     if header.request_api_key == ApiKey::DescribeLogDirs as i16 {
@@ -213,10 +217,10 @@ async fn read(
         return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..lacks(offsets.end) };
     }
     let truncations = log.truncations();
-    // Only a later batch shows that there is a gap up to the end of `offsets`.
+    // Read past `offsets`, because only a later batch proves that a gap extends to their end.
     let upper = log.offsets().durable_end_offset;
     let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
-        // The epoch has to be that of what was read.
+        // After a truncation, the reported epoch might not match the records read.
         Ok(_) if log.truncations() != truncations => {
             return refusal(ErrorCode::REPLICA_NOT_AVAILABLE, offsets.end);
         }

@@ -1,4 +1,4 @@
-//! Keeps the metadata's list of damaged replicas in line with a shard's logs.
+//! Keeps the metadata's list of damaged replicas in sync with a shard's logs.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,14 +16,15 @@ use crate::controller::commands::{self, submit_view};
 const LOGGER: &str = "broker::repair::report";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Some changes come without a notification: retention removes a damaged segment, or a report that timed out takes effect late.
+/// Some changes come without a notification: retention removes a damaged segment, or a report that timed out
+/// takes effect late.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of replicas in one request.
 const REPORTS_MAX: usize = 1000;
 
 type Report = (TopicIdPartition, ReplicaCondition);
 
-/// Returns when the active controller knows of all damage.
+/// Reports all damage to the active controller, retrying until it succeeds.
 pub(super) async fn at_startup<H: ControllerHost>(shard: &Rc<H>) {
     for reports in differences(&**shard, true).chunks(REPORTS_MAX) {
         while let Err(error) = commands::report_replicas(shard, reports).await {
@@ -58,7 +59,8 @@ async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<
     submit_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
 }
 
-/// The replicas whose condition the metadata does not show. Only a start finds a log incomplete.
+/// Returns the replicas whose condition differs from the metadata. Incomplete logs are detected only at
+/// startup.
 fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
     let (image, store, me) = (shard.image(), shard.store(), shard.broker_id());
     if image.format_version() < FormatVersion::V2 {
@@ -69,7 +71,8 @@ fn differences(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
         let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);
-        // After an unclean election it has led, and is still eligible. It would not catch up as long as it is.
+        // A replica that led after an unclean election is still eligible, and cannot catch up until it loses
+        // that eligibility.
         let is_replaced = state.leader.is_some() && state.leader != me && state.is_complete(me);
         if (is_startup || is_replaced) && is_damaged && log.damage().is_incomplete && !is_planted {
             return Some((id, ReplicaCondition::Incomplete));

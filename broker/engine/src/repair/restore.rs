@@ -16,7 +16,7 @@ use crate::replication::{replicas, storing};
 
 const LOGGER: &str = "broker::repair::restore";
 
-/// Between attempts while a log is damaged.
+/// The interval between repair attempts while a log is damaged.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until the shard closes.
@@ -43,7 +43,7 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
 }
 
 fn needs_attention<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) -> bool {
-    // The files of a sole replica are the operator's to remove.
+    // The damaged files of a sole replica are left for the operator to remove.
     let has_leftovers = || {
         log.has_damaged_files()
             && shard.partition_state(&log.id()).is_some_and(|state| state.replicas.len() > 1)
@@ -66,7 +66,8 @@ async fn restore<H: ControllerHost>(
             Some(state) if state.last_unclean_epoch == LeaderEpoch::UNKNOWN => {
                 log.remove_damaged_files().await
             }
-            // Being in sync with such a leader does not prove that the log has every committed record.
+            // After an unclean election, being in sync does not prove that the log has every committed
+            // record.
             Some(_) => log.keep_damaged_files().await,
         };
     }
@@ -76,18 +77,19 @@ async fn restore<H: ControllerHost>(
     if damage.is_mixed && state.leader == me && damage.missing.is_empty() && damage.corrupt.is_empty() {
         store.keep_mixed(log).await?;
     }
-    // The report at startup has taken it out of the eligible leaders. Until another replica leads, what it has salvaged may be all there is.
+    // The startup report removed this replica from the eligible leaders. Until another replica leads, its
+    // salvaged records may be the only copy.
     let follows = state.leader.is_some() && !state.is_complete(me);
     if damage.is_incomplete && follows {
         store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;
     }
     if !damage.missing.is_empty() {
-        // No replica needs to have the records beyond the leader's end.
+        // Missing records beyond the leader's log end may not exist on any replica.
         storing::drop_stale_tail(shard, &log.id());
     }
     if log.damage() != before {
-        // Followers may be waiting for what could not be read.
+        // Followers may be waiting for the repaired records.
         replicas::on_commit(shard, CommitEvent::Readable);
     }
     if !log.is_damaged() {

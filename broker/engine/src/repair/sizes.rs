@@ -1,4 +1,4 @@
-//! The sizes of a broker's replicas, which the active controller asks for with DescribeLogDirs before it plans a rebalance.
+//! Replica sizes, which the active controller requests with DescribeLogDirs before it plans a rebalance.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,13 +25,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Sizes(BTreeMap<String, BTreeMap<i32, u64>>);
 
 impl Sizes {
-    /// In bytes; 0 if it is unknown.
+    /// Returns the partition's size in bytes, or 0 if it is unknown.
     pub fn of(&self, topic: &str, partition: i32) -> u64 {
         self.0.get(topic).and_then(|topic| topic.get(&partition)).copied().unwrap_or_default()
     }
 }
 
-/// What `brokers` hold, and have room for. `None` if one of them does not answer.
+/// Collects the replica sizes and the free space of `brokers`. Returns `None` if one of them does not
+/// respond.
 pub(super) async fn collect<H: ControllerHost>(
     shard: &Rc<H>,
     brokers: &[BrokerId],
@@ -69,7 +70,7 @@ pub(super) async fn collect<H: ControllerHost>(
     Some((sizes, room))
 }
 
-/// This broker's response. All shards must have opened their logs.
+/// Encodes this broker's DescribeLogDirs response. All shards must have opened their logs.
 pub(super) async fn describe<H: ControllerHost>(shard: &Rc<H>) -> Option<Bytes> {
     let sizes = shard.mesh().call_all(|shard: &Rc<H>| std::future::ready(shard.store().sizes())).await;
     let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();

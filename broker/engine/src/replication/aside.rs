@@ -1,7 +1,7 @@
 //! The former log of a replica that copies a compacted partition again (see `coord::replica`, `readded`).
 //!
-//! It is kept until the new copy is as long, and restored if an unclean election makes the replica leader before then. It is only a
-//! fallback, so an error with it never stops replication.
+//! It is kept until the new copy is as long, and restored if an unclean election makes the replica leader
+//! before then. It is only a fallback, so an error with it never stops replication.
 
 use std::rc::Rc;
 
@@ -16,7 +16,8 @@ use super::storing::{is_current, retry_while_full};
 
 const LOGGER: &str = "broker::replication::storing";
 
-/// The log is about to be dropped for a copy of the leader's, which consumers can read from `leader_start` on.
+/// Saves the log before it is replaced by a copy of the leader's. `leader_start` is the first offset that
+/// consumers can read from the leader.
 pub(super) async fn keep<D: Disk>(hosted: &Hosted<D>, leader_start: Offset) {
     broker_log::info!(partition = %hosted.id, "copying a compacted partition again for its reassignment");
     let kept = async {
@@ -36,8 +37,9 @@ pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &Hosted<H::Di
     }
 }
 
-/// Deletes the former log before the copy, which will end at `copy_end`, can join the ISR of another replica that was elected uncleanly.
-/// From then on this replica may be elected cleanly, which [`review`] could not tell from the unclean election.
+/// Deletes the former log before the copy, which will end at `copy_end`, can join the ISR of an uncleanly
+/// elected leader. This replica could then be elected cleanly, which [`reconcile`] cannot distinguish from
+/// the unclean election.
 pub(super) async fn discard_if_catching_up<D: Disk>(hosted: &Hosted<D>, copy_end: Offset, append: &Append) {
     let was_unclean = |aside: Aside| hosted.last_unclean_epoch.get() > aside.leader_epoch;
     if copy_end >= append.high_watermark && hosted.log.aside().is_some_and(was_unclean) {
@@ -45,14 +47,15 @@ pub(super) async fn discard_if_catching_up<D: Disk>(hosted: &Hosted<D>, copy_end
     }
 }
 
-/// Restores or deletes the former log if `state` calls for it. Runs before the replica takes the state, so a restore that a crash
-/// interrupts is repeated before the replica leads.
+/// Restores or deletes the former log as `state` requires. Runs before the state is applied to the replica,
+/// so a restore interrupted by a crash is repeated before the replica leads.
 pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, state: &PartitionState) {
     hosted.last_unclean_epoch.set(state.last_unclean_epoch);
     let Some(aside) = hosted.log.aside().filter(|_| is_current(host, hosted)) else { return };
     let me = hosted.replica.borrow().config().me;
     let was_unclean = state.last_unclean_epoch > aside.leader_epoch;
-    // From a later leader, or from an older release that has led the partition here and ignored the former log.
+    // Such records come from a later leader, or from an older release that led the partition here and ignored
+    // the former log.
     let has_new_records = hosted.log.latest_leader_epoch() > Some(aside.leader_epoch);
     if was_unclean
         && state.leader == me
@@ -60,7 +63,7 @@ pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, stat
         && aside.end > hosted.log.offsets().log_end_offset
     {
         broker_log::warn!(partition = %hosted.id, "restoring the former log after an unclean election");
-        // Nothing of the copy may be acknowledged any more.
+        // Records of the copy must no longer be acknowledged.
         hosted.reset();
         let restored =
             retry_while_full(host, hosted, async || host.store().restore_aside(&hosted.id).await).await;
@@ -69,7 +72,7 @@ pub(super) async fn review<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, stat
             return broker_log::error!(partition = %hosted.id, %error, "cannot restore the former log");
         }
     }
-    // Without a leader, the restore may still be due.
+    // While there is no leader, the former log may still be needed.
     if state.is_eligible(me) && (!was_unclean || state.leader.is_some()) {
         discard(&hosted.log).await;
     }

@@ -1,35 +1,35 @@
-//! How large a frame a follower takes. Pure.
+//! Tracks the largest frame that a follower accepts. Performs no I/O.
 //!
-//! One that says so is believed. One that does not goes by its own settings, which may be others than here: then a link that ends while an unusually large frame
-//! is on it is taken for its answer, for a while, so that one large batch does not end the link again and again.
+//! An advertised limit is trusted. A follower that advertises none applies its own settings, which may differ
+//! from this node's. If its link closes while an unusually large frame is in flight, that size is temporarily
+//! treated as too large, so that one large batch does not close the link repeatedly.
 
 use broker_transport::cluster::Limits;
 use storage::MonotonicMs;
 
-/// Frames up to this size are usual.
+/// Frames up to this size are never suspected of exceeding the limit.
 const USUAL_BYTES: usize = 2 << 20;
-/// After so long a frame is tried again that may have been refused. Milliseconds.
+/// The time after which a suspect frame size is tried again.
 pub(super) const DOUBT_MS: i64 = 60_000;
 
-/// What is known of one follower.
+/// The frame size limit of one follower.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FrameLimit {
-    /// Of the present link; none before there is one.
+    /// The limits of the current link. `None` before the first link.
     limits: Option<Limits>,
-    /// A frame of so many bytes was on a link that has ended, and when.
+    /// The size of a large frame that was in flight when a link closed, and the time of the close.
     doubted: Option<(usize, MonotonicMs)>,
-    /// The largest frame that the follower has not taken yet, as far as is known.
+    /// The size of the largest frame that may still be unacknowledged.
     under_way: usize,
 }
 
 impl FrameLimit {
-    /// The largest frame that is worth sending. Bytes.
+    /// Returns the largest frame size that the follower is expected to accept.
     pub fn bytes(&self) -> usize {
         let there = self.limits.map_or(usize::MAX, |limits| limits.there);
         self.doubted.map_or(there, |(bytes, _)| there.min(bytes - 1))
     }
 
-    /// There is another link.
     pub fn link_opened(&mut self, limits: Limits) {
         self.limits = Some(limits);
         self.under_way = 0;
@@ -38,7 +38,6 @@ impl FrameLimit {
         }
     }
 
-    /// The link has ended.
     pub fn link_ended(&mut self, now_ms: MonotonicMs) {
         let is_said = self.limits.is_some_and(|limits| limits.is_said);
         if !is_said && self.under_way > USUAL_BYTES {
@@ -47,17 +46,16 @@ impl FrameLimit {
         self.under_way = 0;
     }
 
-    /// A frame goes out.
     pub fn sent(&mut self, bytes: usize) {
         self.under_way = self.under_way.max(bytes);
     }
 
-    /// The follower has taken all that was sent.
+    /// Records that the follower has acknowledged all frames sent.
     pub fn all_taken(&mut self) {
         self.under_way = 0;
     }
 
-    /// Time has passed.
+    /// Expires the suspect frame size.
     pub fn tick(&mut self, now_ms: MonotonicMs) {
         self.doubted = self.doubted.filter(|(_, since_ms)| now_ms - *since_ms < DOUBT_MS);
     }

@@ -1,4 +1,4 @@
-//! What a shard is to its replicas.
+//! The interface between replication and its shard.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -18,68 +18,64 @@ use super::throttle::Ends;
 use super::witness::Seen;
 use super::{Hosted, Replicas};
 
-/// A link on which a leader's messages have come: replies go back the same way.
+/// Identifies an inbound link from a leader. Replies are sent on the same link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
-    /// The leader's node.
     pub leader: BrokerId,
-    /// The shard of this node that has taken the link.
+    /// The local shard that accepted the link.
     pub home: usize,
-    /// The number of the link: a later one has a higher number, whichever shard has taken it.
+    /// The link's sequence number, which increases across all shards of the node.
     pub link: u64,
 }
 
-/// Where a leader was heard.
+/// The leader epoch, round and link of a message from a leader.
 #[derive(Debug, Clone, Copy)]
 pub struct Heard {
-    /// In which epoch it led.
     pub epoch: LeaderEpoch,
-    /// How often it had begun anew then: see [`Append::round`](coord::replica::Append::round).
+    /// See [`Append::round`](coord::replica::Append::round).
     pub round: u32,
-    /// On which link.
     pub route: Route,
 }
 
 impl Heard {
-    /// Whether replies go this way, and not the way that was known. What a leader of before still says, or what comes late from a link that is gone, does not change
-    /// the way: the leader of now would wait for ever for the replies that went with it. A link that broke early may have been taken after the one that follows it, so the
-    /// leader's own count comes first.
+    /// Returns whether replies should use this route instead of `current`.
+    ///
+    /// A message from a former leader, or a late one from a closed link, must not redirect replies, or the
+    /// current leader would wait for them forever. The round takes precedence over the link number, because a
+    /// link that failed early may be accepted after its successor.
     pub fn supersedes(&self, known: Option<Heard>) -> bool {
         let order = |heard: &Heard| (heard.epoch, heard.round, heard.route.link);
         known.is_none_or(|known| order(self) >= order(&known))
     }
 }
 
-/// A shard of a broker, of a simulated one, or a test's idea of one.
+/// A shard that hosts replicas. Implemented by the broker, the simulator and unit tests.
 pub trait Host: Sized + 'static {
-    /// The disk of its store.
     type Disk: Disk;
 
-    /// Its logs.
     fn store(&self) -> &ShardStore<Self::Disk>;
 
-    /// Its replicas.
     fn replicas(&self) -> &Replicas<Self::Disk>;
 
-    /// What deadlines go by.
+    /// Returns the monotonic time used for deadlines.
     fn now_ms(&self) -> MonotonicMs;
 
-    /// The time of day.
     fn wall_clock_ms(&self) -> WallClockMs;
 
-    /// Runs a task; it is begun at once.
+    /// Spawns a task and starts it immediately.
     fn spawn(&self, task: LocalBoxFuture<'static, ()>);
 
-    /// Whether an operator has throttled what this broker, as the partition's leader, sends to a follower that is not in sync: at whose end.
+    /// Returns on which sides a replication throttle is configured for this partition and follower. It
+    /// applies only while the follower is out of sync.
     fn throttled(&self, id: &TopicIdPartition, follower: BrokerId) -> Ends<bool>;
 
-    /// The rates for that, of this shard and the follower. Bytes per second; 0 is no limit. It is asked now and then, so that it may take a while.
+    /// Returns this shard's throttled rates for `follower`, in bytes per second. 0 means unlimited. Called
+    /// infrequently, so it may be expensive.
     fn throttled_rates(&self, follower: BrokerId) -> Ends<u64>;
 
-    /// Waits.
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()>;
 
-    /// The future's output, or `None` if it took longer than `limit`. Dropping the future must be harmless.
+    /// Returns the future's output, or `None` after `duration`. The future must be cancel safe.
     fn timeout<F: Future>(&self, limit: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
         let timer = self.sleep(limit);
         async move {
@@ -90,48 +86,51 @@ pub trait Host: Sized + 'static {
         }
     }
 
-    /// Brings replies on their way to a leader. They may get lost with the link.
+    /// Sends replies to a leader. They are lost if the link fails.
     fn reply(&self, route: Route, replies: Vec<PartitionReply>);
 
-    /// Ends a link: what was sent on it has to be said again.
+    /// Closes an inbound link, which makes the leader resend its in-flight messages.
     fn break_link(&self, route: Route);
 
-    /// Asks the controller; its refusal is told by [`Replicas::refused`](super::replicas::refused), its consent by the metadata.
+    /// Proposes an ISR change to the controller. A rejection is reported to
+    /// [`on_alter_rejected`](super::replicas::on_alter_rejected). An accepted change arrives through the
+    /// metadata.
     fn propose(self: &Rc<Self>, id: TopicIdPartition, proposal: AlterPartition);
 
-    /// Something is to be said to a follower that nothing was ever said to: from now on its outbox has to be emptied.
+    /// Called when a follower's outbox is created. The host must drain it from then on.
     fn follower_appeared(self: &Rc<Self>, follower: BrokerId);
 
-    /// A replica has another role.
+    /// Called when a replica's role changes.
     fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role);
 
-    /// A disk does not keep its promises: the broker has to stop.
+    /// Stops the broker after a fatal disk error.
     fn fail(&self, reason: String);
 
-    /// Like [`fail`](Self::fail), because of an error of the shard's store.
+    /// Like [`fail`](Self::fail), for an error from the shard's store.
     fn fail_store(&self, what: &str, error: &storage::StorageError) {
         self.fail(format!("{what}: {error}"));
     }
 
-    /// Shows what happens to a replica to whoever looks on: a simulation checks it, in a broker nobody does.
+    /// Reports an event to the simulator's checks. Does nothing in a real broker.
     fn witness(&self, _hosted: &Hosted<Self::Disk>, _seen: Seen<'_>) {}
 }
 
-/// A link between a leader and a follower: one ordered stream of frames in both directions, which says when it is broken and is never repaired.
+/// A bidirectional, ordered stream of frames between a leader and a follower. A failure is reported and is
+/// permanent.
 pub trait ReplicaLink: 'static {
-    /// The node at the other end.
+    /// Returns the node at the other end.
     fn peer(&self) -> BrokerId;
 
-    /// The longest frames that its ends take.
+    /// Returns the maximum frame size of each end.
     fn limits(&self) -> Limits;
 
-    /// Sends one frame that consists of these slices.
+    /// Sends the slices as one frame.
     fn send(&self, frame: Vec<Bytes>) -> impl Future<Output = Result<(), LinkError>>;
 
-    /// The next frame. After an error the link is closed.
+    /// Receives the next frame. After an error, the link is closed.
     fn recv(&self) -> impl Future<Output = Result<Bytes, LinkError>>;
 
-    /// Ends it: whatever waits on it fails, on both sides.
+    /// Closes the link. Pending operations fail at both ends.
     fn close(&self);
 }
 
@@ -157,28 +156,28 @@ impl ReplicaLink for Link {
     }
 }
 
-/// A host whose replicas have others on other nodes.
+/// A host that replicates over links to other nodes.
 pub trait LinkedHost: Host {
-    /// What it has to other nodes.
     type Link: ReplicaLink;
 
-    /// Which of its node's shards it is.
+    /// Returns this shard's index within its node.
     fn shard(&self) -> usize;
 
-    /// Whether it comes to its end.
+    /// Returns whether the shard is shutting down.
     fn is_closing(&self) -> bool;
 
-    /// How long to wait before the next attempt to have a link that lasts.
+    /// Returns the delay before the next reconnection attempt.
     fn link_pause(&self, backoff: &mut Backoff) -> Duration;
 
-    /// Links of leaders that it has taken.
+    /// Returns the links that this shard has accepted from leaders.
     fn inbound(&self) -> &InboundLinks<Self::Link>;
 
-    /// A new link to a follower's node, as soon as there is one.
+    /// Opens a link to a follower's node, waiting until that succeeds.
     fn connect(self: &Rc<Self>, follower: BrokerId) -> impl Future<Output = Rc<Self::Link>>;
 
-    /// Gives what a frame has to the shards that own the partitions, which [`receive`](super::storing::receive) it. It is on its way, in order, when this returns; the
-    /// answer comes when all have taken it.
+    /// Dispatches a frame's appends to the shards that own the partitions, which
+    /// [`receive`](super::follower::receive) them. They are queued in order before this returns. The future
+    /// completes when all shards have processed them.
     fn hand_out(
         self: &Rc<Self>,
         route: Route,

@@ -1,4 +1,4 @@
-//! One replica with its log, what waits to be done to it, and the producers that wait for it.
+//! A replica with its log, its work queue and its waiting producers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,65 +19,61 @@ use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 use super::host::{Heard, Route};
 use super::release::Release;
 
-/// What becomes of a batch that its producer wants to be with all in-sync replicas.
+/// The outcome of waiting for all in-sync replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitOutcome {
-    /// It is committed.
     Committed,
-    /// This broker does not lead any more, or is a stale leader: nothing is known.
+    /// This broker is no longer the leader, or is a stale leader. The outcome is unknown.
     NotLeader,
 }
 
-/// A producer that waits until everything below `end` is committed.
+/// A request that waits until all records below `end` are committed, or deleted.
 struct Waiter {
     end: Offset,
     answer: oneshot::Sender<CommitOutcome>,
 }
 
-/// Something that is done to a replica in its turn: what a leader's message asks for may take some waiting for the disk.
+/// A queued operation on a replica. Operations run one at a time, because they may wait for the disk.
 pub(super) enum Work {
-    /// A leader's message.
     Append(Arrived),
-    /// The controller's word.
+    /// A new partition state from the controller.
     State(PartitionState),
     /// Truncates the records beyond the leader's end.
     DropStaleTail,
 }
 
-/// A leader's message.
+/// An append message from a leader.
 pub(super) struct Arrived {
     pub route: Route,
     pub append: Append,
     pub consumers_from: Offset,
     pub batches: Bytes,
     pub seed: Option<Box<storage::partition::Seed>>,
-    /// Dropped when the message has been taken: its frame has room for another then.
+    /// Dropped once the message is processed. The last drop returns the frame's flow control credit.
     pub _frame: Rc<oneshot::Sender<()>>,
 }
 
-/// One replica.
+/// A replica on this shard: the replication state machine and its log.
 pub struct Hosted<D: Disk> {
-    /// Which partition.
     pub id: TopicIdPartition,
-    /// Its log.
     pub log: PartitionLog<D>,
     pub(super) replica: RefCell<Replica>,
-    /// The generation of the log as the disk has it: behind the replica's while a truncation is under way.
+    /// The generation of the log on disk. Lags the replica's while a truncation is in progress.
     pub(super) generation: Cell<LogGeneration>,
-    /// How its leader was heard last.
+    /// The latest contact from the leader, which determines the route of replies.
     pub(super) heard: Cell<Option<Heard>>,
     pub(super) work: RefCell<VecDeque<Work>>,
     pub(super) is_busy: Cell<bool>,
-    /// Somebody looks at it now and then, because time matters to it.
+    /// Whether the replica is scheduled for the next tick.
     pub(super) is_watched: Cell<bool>,
-    /// It leads, but is stale: see [`super::stale_leader`].
+    /// See [`super::stale_leader`].
     pub(super) is_stale_leader: Cell<bool>,
-    /// The latest leader epoch that somebody else knows of.
+    /// The highest leader epoch that another replica has reported.
     pub(super) later_epoch: Cell<LeaderEpoch>,
     /// The leader epoch of the partition's latest unclean election.
     pub(super) last_unclean_epoch: Cell<LeaderEpoch>,
     pub(super) release: Release,
-    /// By offset.
+    /// The producers waiting for a commit, sorted by offset.
     waiters: RefCell<VecDeque<Waiter>>,
     /// DeleteRecords requests, which wait until the followers have deleted everything below `end`.
     deletions: RefCell<Vec<Waiter>>,
@@ -85,12 +81,12 @@ pub struct Hosted<D: Disk> {
 }
 
 impl<D: Disk> Hosted<D> {
-    /// A replica of a log of which everything is durable.
+    /// Creates a replica. The log must be fully durable.
     pub(super) fn new(config: ReplicaConfig, log: PartitionLog<D>) -> Rc<Self> {
         let offsets = log.offsets();
         assert_eq!(
             offsets.durable_end_offset, offsets.log_end_offset,
-            "a replica begins with what is durable"
+            "a replica starts with a fully durable log"
         );
         let positions = positions_of(&log);
         Rc::new(Hosted {
@@ -112,24 +108,24 @@ impl<D: Disk> Hosted<D> {
         })
     }
 
-    /// Makes it a leaderless replica of the log as it is now.
+    /// Resets the state machine to a leaderless replica of the current log.
     pub(super) fn reset(&self) {
         let (config, positions) = (self.replica.borrow().config(), positions_of(&self.log));
         self.generation.set(positions.generation());
         self.replica.replace(Replica::new(config, positions));
     }
 
-    /// What it is to clients.
+    /// Returns the role as seen by clients. A stale leader appears leaderless.
     pub fn role(&self) -> Role {
         if self.is_stale_leader.get() { Role::Leaderless } else { self.replica.borrow().role() }
     }
 
-    /// Whether it is a stale leader: `super::stale_leader`.
+    /// See `super::stale_leader`.
     pub fn is_stale_leader(&self) -> bool {
         self.is_stale_leader.get()
     }
 
-    /// How far its leader was when it last said so, if it follows one.
+    /// Returns the offsets that the leader last reported, if this replica is a follower.
     pub fn leader_positions(&self) -> Option<LeaderPositions> {
         self.replica.borrow().leader_positions()
     }
@@ -139,8 +135,8 @@ impl<D: Disk> Hosted<D> {
         self.replica.borrow().matches_leader(epoch, end)
     }
 
-    /// While a truncation is decided but not carried out: the offset up to which the stored log stays. Beyond it, the replica already
-    /// describes other records than the log has.
+    /// Returns the target offset of a truncation that is not yet applied on disk. Beyond it, the state
+    /// machine and the stored log disagree.
     pub fn pending_truncation(&self) -> Option<Offset> {
         let replica = self.replica.borrow();
         (replica.log().generation() != self.generation.get()).then(|| replica.log().durable_end())
@@ -156,12 +152,12 @@ impl<D: Disk> Hosted<D> {
         self.replica.borrow().may_lack_tombstones()
     }
 
-    /// The newest leader epoch that it knows.
+    /// Returns the latest known leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.replica.borrow().leader_epoch()
     }
 
-    /// Whether a producer's batch may be appended now.
+    /// Checks that a producer's batch may be appended now.
     pub fn check_append(&self, acks_all: bool) -> Result<(), ErrorCode> {
         if self.is_busy.get() || self.is_stale_leader.get() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -172,12 +168,13 @@ impl<D: Disk> Hosted<D> {
         })
     }
 
-    /// Whether as many replicas are in sync as the topic asks for.
+    /// Returns whether the ISR satisfies `min.insync.replicas`.
     pub fn has_enough_in_sync(&self) -> bool {
         self.replica.borrow().has_enough_in_sync()
     }
 
-    /// Whether the end of what is committed is known: a new leader has to hear from its followers first (KIP-207).
+    /// Returns whether this leader's high watermark has reached the start of its epoch. Until then, the
+    /// latest committed offset is unknown (KIP-207).
     pub fn knows_latest_offset(&self) -> bool {
         match self.role() {
             Role::Leader { epoch_start } => self.log.offsets().high_watermark >= epoch_start,
@@ -185,7 +182,7 @@ impl<D: Disk> Hosted<D> {
         }
     }
 
-    /// The follower that a consumer in a rack had better read from: [`Replica::preferred_read_replica`].
+    /// See [`Replica::preferred_read_replica`].
     pub fn preferred_read_replica<'a>(
         &self,
         fetch_offset: Offset,
@@ -196,7 +193,7 @@ impl<D: Disk> Hosted<D> {
         self.replica.borrow().preferred_read_replica(fetch_offset, client_rack, rack_of, now_ms)
     }
 
-    /// Waits until everything below `end` is committed, or this broker leads no more.
+    /// Waits until all records below `end` are committed, or this broker loses leadership.
     pub fn committed(&self, end: Offset) -> impl Future<Output = CommitOutcome> + use<D> {
         let (answer, answered) = oneshot::channel();
         let is_committed = self.log.offsets().high_watermark >= end;
@@ -210,7 +207,7 @@ impl<D: Disk> Hosted<D> {
         async move { answered.await.unwrap_or(CommitOutcome::NotLeader) }
     }
 
-    /// Answers the producers whose batches are committed now.
+    /// Completes the waiters that the high watermark has reached.
     pub(super) fn answer_committed(&self) {
         let high_watermark = self.log.offsets().high_watermark;
         let mut waiters = self.waiters.borrow_mut();
@@ -222,7 +219,7 @@ impl<D: Disk> Hosted<D> {
         }
     }
 
-    /// Waits until [`Replica::is_deleted_below`] holds, or this broker leads no more.
+    /// Waits until [`Replica::is_deleted_below`] holds, or this broker loses leadership.
     pub(super) fn deleted_below(&self, start: Offset) -> impl Future<Output = CommitOutcome> + use<D> {
         let (answer, answered) = oneshot::channel();
         if matches!(self.role(), Role::Leader { .. }) {
@@ -232,7 +229,7 @@ impl<D: Disk> Hosted<D> {
         async move { answered.await.unwrap_or(CommitOutcome::NotLeader) }
     }
 
-    /// Answers the deletions that are complete now, and forgets those that have timed out.
+    /// Completes the finished deletions, and drops those that have timed out.
     pub(super) fn answer_deleted(&self) {
         let is_over = |waiter: &mut Waiter| {
             waiter.answer.is_canceled() || self.replica.borrow().is_deleted_below(waiter.end)
@@ -242,14 +239,14 @@ impl<D: Disk> Hosted<D> {
         }
     }
 
-    /// A message has come this way.
+    /// Updates the reply route, unless `leader_contact` is outdated.
     pub(super) fn note_heard(&self, heard: Heard) {
         if heard.supersedes(self.heard.get()) {
             self.heard.set(Some(heard));
         }
     }
 
-    /// Answers all producers that wait: nothing that they hear from here counts any more.
+    /// Fails all waiting producers and deletions with `NotLeader`.
     pub(super) fn dismiss_waiters(&self) {
         for waiter in self.waiters.take().into_iter().chain(self.deletions.take()) {
             let _ = waiter.answer.send(CommitOutcome::NotLeader);
@@ -258,7 +255,7 @@ impl<D: Disk> Hosted<D> {
 }
 
 fn positions_of<D: Disk>(log: &PartitionLog<D>) -> LogPositions {
-    // A tiered log also knows the epochs of its remote part.
+    // Drop the epochs of a tiered log's remote part.
     let mut epochs = storage::partition::leader_epoch::LeaderEpochCache::from_entries(log.leader_epochs());
     epochs.truncate_front(log.first_batch_offset());
     LogPositions::recovered(

@@ -1,4 +1,4 @@
-//! Both ends of replication's links, whatever carries them.
+//! The tasks at both ends of a replication link, independent of the transport.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,18 +17,18 @@ use super::{Outbox, replicas};
 
 const LOGGER: &str = "broker::replication::links";
 
-/// A link that lasted so long worked; what has ended it is another matter than what ended the one before. Milliseconds.
+/// A link that stays up this long counts as healthy, and resets the reconnect backoff.
 const LASTING_MS: i64 = 5_000;
-/// How often replicas are looked at to which time matters.
+/// The tick interval of replicas with pending timeouts.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// The links of leaders that a shard has taken, by their numbers.
+/// The links that a shard has accepted from leaders, by link number.
 pub type InboundLinks<L> = RefCell<BTreeMap<u64, Rc<Inbound<L>>>>;
 
-/// A leader's side: brings a follower what its outbox has, over one link after the other, until the shard is closed.
+/// Runs the leader's side: drains a follower's outbox, reconnecting as needed, until the shard closes.
 pub async fn serve_follower<H: LinkedHost>(host: Rc<H>, follower: BrokerId) {
     let Some(outbox) = host.replicas().outbox(follower) else { return };
-    // A follower that cannot store what it is sent ends the link, and so it does with the next one.
+    // Back off, because a follower that cannot store records closes every new link.
     let mut backoff = Backoff::default();
     while !host.is_closing() {
         let link = host.connect(follower).await;
@@ -52,7 +52,7 @@ pub async fn serve_follower<H: LinkedHost>(host: Rc<H>, follower: BrokerId) {
     }
 }
 
-/// How the first of both ends.
+/// Returns the error of whichever future fails first.
 async fn first(one: impl Future<Output = LinkError>, other: impl Future<Output = LinkError>) -> LinkError {
     select(pin!(one), pin!(other)).await.factor_first().0
 }
@@ -82,19 +82,20 @@ async fn hear<H: LinkedHost>(host: &Rc<H>, outbox: &Outbox, link: &H::Link) -> L
     }
 }
 
-/// A follower's side of one link.
+/// The follower's side of one link.
 pub struct Inbound<L> {
     link: Rc<L>,
     replies: RefCell<Vec<PartitionReply>>,
     stored_bytes: Cell<u64>,
-    /// So many bytes that are stored the leader hears of by themselves; fewer go along with what is told of the next commit.
+    /// The amount of credit that is returned in a frame of its own. Smaller amounts are piggybacked on the
+    /// next commit's replies.
     stored_bytes_alone: u64,
     signal: Rc<WakeSignal>,
     is_closed_here: Cell<bool>,
 }
 
 impl<L: ReplicaLink> Inbound<L> {
-    /// Has the leader told, with whatever else there is to tell by then.
+    /// Queues replies for the next frame to the leader.
     pub fn reply(&self, replies: Vec<PartitionReply>) {
         self.replies.borrow_mut().extend(replies);
         self.wake_for_news();
@@ -115,7 +116,6 @@ impl<L: ReplicaLink> Inbound<L> {
         }
     }
 
-    /// Ends the link.
     pub fn close(&self) {
         self.is_closed_here.set(true);
         self.link.close();
@@ -126,7 +126,7 @@ impl<L: ReplicaLink> Inbound<L> {
             while !self.has_news() {
                 self.signal.wait().await;
             }
-            // As many as the leader takes in one frame.
+            // Stay within the leader's frame size limit.
             let mut replies = self.replies.take();
             let rest = replies.split_off(replies.len().min(message::replies_in(self.link.limits().there)));
             self.replies.borrow_mut().splice(0..0, rest);
@@ -138,14 +138,15 @@ impl<L: ReplicaLink> Inbound<L> {
     }
 }
 
-/// Takes a leader's link: what it brings goes to the shards that own the partitions. `number` is higher than that of any link that this node has taken before.
-/// Returns whether it was the leader that ended the link.
+/// Runs the follower's side of a link, dispatching appends to the shards that own the partitions.
+/// `link_number` must exceed that of every link that this node accepted earlier. Returns whether the leader
+/// closed the link.
 pub async fn take_in<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, number: u64) -> bool {
     let inbound = Rc::new(Inbound {
         link: Rc::clone(&link),
         replies: RefCell::default(),
         stored_bytes: Cell::new(0),
-        // A small part of what may be under way.
+        // A small fraction of the flow control window.
         stored_bytes_alone: host.replicas().sizes.in_flight as u64 / 16,
         signal: WakeSignal::new(),
         is_closed_here: Cell::new(false),
@@ -170,7 +171,7 @@ async fn listen<H: LinkedHost>(host: &Rc<H>, inbound: &Rc<Inbound<H::Link>>, rou
             Ok(appends) => appends,
             Err(error) => return LinkError::Garbage(error.to_string()),
         };
-        // The next frame does not wait for the disk.
+        // Receive the next frame without waiting for the disk.
         let taken = host.hand_out(route, appends);
         let inbound = Rc::clone(inbound);
         host.spawn(Box::pin(async move {
@@ -180,7 +181,7 @@ async fn listen<H: LinkedHost>(host: &Rc<H>, inbound: &Rc<Inbound<H::Link>>, rou
     }
 }
 
-/// Does something with a link of a leader, if it is still there.
+/// Calls `action` with an inbound link, if it is still open.
 pub fn with_inbound<H: LinkedHost>(host: &H, route: Route, act: impl FnOnce(&Inbound<H::Link>)) {
     let inbound = host.inbound().borrow().get(&route.link).cloned();
     if let Some(inbound) = inbound {
@@ -188,7 +189,7 @@ pub fn with_inbound<H: LinkedHost>(host: &H, route: Route, act: impl FnOnce(&Inb
     }
 }
 
-/// Looks after replicas to which time matters, until the shard is closed.
+/// Ticks the replicas that have pending timeouts, until the shard closes.
 pub async fn keep_time<H: LinkedHost>(host: Rc<H>) {
     while !host.is_closing() {
         host.replicas().watch().await;

@@ -1,6 +1,7 @@
 //! Replicates the log start offset: the shell around `coord::replica`'s `log_start`.
 //!
-//! Releases before format version 2 reject the followers' reports, so until then the offset is sent but not confirmed.
+//! Releases before format version 2 reject the followers' reports, so until then the offset is sent but not
+//! confirmed.
 
 use std::rc::Rc;
 
@@ -17,7 +18,8 @@ pub(super) fn is_confirmed(host: &impl Host) -> bool {
     host.store().format_version() >= FormatVersion::V2
 }
 
-/// DeleteRecords has moved the start of a log to `start`. Completes when no clean election can bring the records back.
+/// Replicates a log start offset that DeleteRecords has advanced to `start`. Completes when no clean election
+/// can bring the records back.
 pub fn records_deleted<H: Host>(
     host: &Rc<H>,
     id: &TopicIdPartition,
@@ -40,7 +42,8 @@ pub fn records_deleted<H: Host>(
     }
 }
 
-/// The log start offset may have moved or become known, or the replica may have become leader.
+/// Requires followers to confirm the leader's log start offset. Called when the offset may have changed or
+/// become known, or the replica may have become leader.
 pub(super) fn require<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if is_confirmed(&**host) && matches!(hosted.replica.borrow().role(), Role::Leader { .. }) {
         let start = hosted.log.local_start_offset();
@@ -50,7 +53,7 @@ pub(super) fn require<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     }
 }
 
-/// A follower has stored `append`: reports its log start offset once that is durable.
+/// Reports a follower's log start offset once it is durable. Called after storing `append`.
 pub(super) fn report<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, append: &Append) {
     let (start, Append { leader_epoch, round, .. }) = (hosted.log.local_start_offset(), *append);
     if start == Offset::ZERO

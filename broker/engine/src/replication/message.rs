@@ -1,11 +1,12 @@
-//! What goes over a replication link, byte by byte. Pure.
+//! The wire format of replication links. Performs no I/O.
 //!
-//! A link is dialed by a leader's shard. From the leader come appends, from the follower replies; each frame carries many partitions.
+//! The leader's shard opens the link and sends appends, and the follower sends replies. Each frame carries
+//! many partitions.
 //!
 //! ```text
-//! appends    kind u8 (= 1) | partitions u32 | for each: head | all batches, in the order of the partitions | seeds
+//! appends    kind u8 (= 1) | partitions u32 | for each: header | all batches, in partition order | seeds
 //! seed       index of its partition u32 | length u32 | storage::partition::Seed      only for tiered topics, which need format version 2
-//! head       topic id 16 | partition i32 | leader epoch i32 | round u32 | previous end i64 | previous epoch i32 | high watermark i64
+//! header     topic id 16 | partition i32 | leader epoch i32 | round u32 | previous end i64 | previous epoch i32 | high watermark i64
 //!            | log start i64 | log end i64 | first offset for consumers i64 | bytes of batches u32
 //! replies    kind u8 (= 2) | stored bytes u64 | partitions u32 | for each: topic id 16 | partition i32 | broker epoch i64 | leader epoch i32 | body
 //! body       1 | durable end i64
@@ -13,7 +14,8 @@
 //!            3
 //!            4 | log start i64
 //! ```
-//! Integers are big-endian. "Stored bytes" are those of appends frames that the follower has taken since its last replies: it has room for as many more.
+//! Integers are big-endian. "Stored bytes" is flow control credit: the size of the appends frames that the
+//! follower has processed since its last replies frame.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::replica::{Append, Reply, ReplyBody};
@@ -25,17 +27,15 @@ use uuid::Uuid;
 
 const KIND_APPENDS: u8 = 1;
 const KIND_REPLIES: u8 = 2;
-/// Kind and count.
+/// The kind and the partition count.
 const APPENDS_HEADER_BYTES: usize = 5;
-/// What an appends frame has for each partition besides the batches.
+/// The per-partition overhead of an appends frame.
 pub const APPEND_HEAD_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
-/// What it has for each seed besides that.
+/// The partition index and length before each seed.
 pub const SEED_HEAD_BYTES: usize = 8;
-/// What a frame of replies has besides them.
+/// The kind, the stored bytes and the partition count.
 const REPLIES_HEADER_BYTES: usize = 13;
-/// The shortest reply.
 const REPLY_BYTES_MIN: usize = 16 + 4 + 8 + 4 + 1;
-/// The longest one.
 const REPLY_BYTES_MAX: usize = REPLY_BYTES_MIN + 17;
 
 const BODY_DURABLE: u8 = 1;
@@ -43,45 +43,41 @@ const BODY_POSITION: u8 = 2;
 const BODY_STALE_LEADER: u8 = 3;
 const BODY_LOG_START: u8 = 4;
 
-/// A frame that is not what it should be.
+/// The error for a frame that cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed replication frame: {0}")]
 pub struct Malformed(pub &'static str);
 
-/// One partition of an appends frame, as a follower gets it.
+/// One partition's part of a decoded appends frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionAppends {
-    /// Which.
     pub id: TopicIdPartition,
-    /// What the leader says.
     pub append: Append,
-    /// The first offset that consumers may read at the leader; may lie amid a batch.
+    /// The first offset that consumers may read from the leader. May be in the middle of a batch.
     pub consumers_from: Offset,
-    /// Whole batches, one behind the other.
+    /// Complete record batches, concatenated.
     pub batches: Bytes,
-    /// For a replica of a tiered log that restarts with this message.
+    /// The initial state for a replica of a tiered log that restarts with this message.
     pub seed: Option<Box<Seed>>,
 }
 
 /// One partition's reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionReply {
-    /// Which.
     pub id: TopicIdPartition,
-    /// What the follower says.
     pub reply: Reply,
 }
 
 /// A frame of replies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replies {
-    /// Bytes of appends frames that have been taken since the last frame of replies.
+    /// Flow control credit: the bytes of appends frames processed since the last replies frame.
     pub stored_bytes: u64,
-    /// In the order in which they were given.
+    /// The replies, in the order in which they were produced.
     pub replies: Vec<PartitionReply>,
 }
 
-/// An appends frame that is being put together: batches stay the slices that they are.
+/// Builds an appends frame without copying the batches.
 #[derive(Debug, Default)]
 pub struct AppendsBuilder {
     heads: BytesMut,
@@ -125,17 +121,16 @@ impl AppendsBuilder {
         self.bytes += SEED_HEAD_BYTES + seed.len();
     }
 
-    /// Whether nothing was added.
     pub fn is_empty(&self) -> bool {
         self.partitions == 0
     }
 
-    /// The frame's size.
+    /// Returns the size of the encoded frame.
     pub fn bytes(&self) -> usize {
         APPENDS_HEADER_BYTES + self.heads.len() + self.bytes
     }
 
-    /// The frame as slices, the first of which is new.
+    /// Returns the frame as slices: the headers, the batches and any seeds.
     pub fn finish(self) -> Vec<Bytes> {
         let mut header = BytesMut::with_capacity(APPENDS_HEADER_BYTES + self.heads.len());
         header.put_u8(KIND_APPENDS);
@@ -148,7 +143,7 @@ impl AppendsBuilder {
     }
 }
 
-/// Reads an appends frame; batches are slices of it.
+/// Decodes an appends frame. The batches are slices of `frame`.
 pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malformed> {
     let short = Malformed("truncated");
     if frame.try_get_u8().map_err(|_| short)? != KIND_APPENDS {
@@ -198,12 +193,11 @@ pub fn decode_appends(mut frame: Bytes) -> Result<Vec<PartitionAppends>, Malform
     }
 }
 
-/// How many replies a frame of this size has room for in any case; one at least.
+/// Returns how many replies are guaranteed to fit in a frame of this size, but at least 1.
 pub fn replies_in(frame_bytes: usize) -> usize {
     (frame_bytes.saturating_sub(REPLIES_HEADER_BYTES) / REPLY_BYTES_MAX).max(1)
 }
 
-/// Writes a frame of replies.
 pub fn encode_replies(replies: &Replies) -> Bytes {
     let mut out = BytesMut::with_capacity(REPLIES_HEADER_BYTES + replies.replies.len() * REPLY_BYTES_MAX);
     out.put_u8(KIND_REPLIES);
@@ -235,7 +229,6 @@ pub fn encode_replies(replies: &Replies) -> Bytes {
     out.freeze()
 }
 
-/// Reads a frame of replies.
 pub fn decode_replies(mut frame: Bytes) -> Result<Replies, Malformed> {
     let short = |_| Malformed("truncated");
     if frame.try_get_u8().map_err(short)? != KIND_REPLIES {
@@ -281,7 +274,7 @@ fn put_id(out: &mut BytesMut, id: &TopicIdPartition) {
     out.put_i32(id.partition.0);
 }
 
-/// The caller has seen to it that there is enough.
+/// The caller must have checked that `buffer` is long enough.
 fn get_id(from: &mut Bytes) -> TopicIdPartition {
     let mut topic_id = [0; 16];
     from.copy_to_slice(&mut topic_id);

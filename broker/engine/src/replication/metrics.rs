@@ -1,6 +1,6 @@
-//! What a shard counts of replication, under the names that Kafka's metrics have in Prometheus.
+//! Replication metrics, under the Prometheus names of Kafka's metrics.
 //!
-//! Nothing is kept for a partition: lags are looked up when somebody asks, and only the largest is told.
+//! There is no per-partition state: lags are computed on each scrape, and only the maximum is reported.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,27 +17,27 @@ use super::Host;
 pub struct ReplicationCounters {
     /// Bytes of record batches sent to followers.
     pub bytes_out: Counter,
-    /// Bytes of record batches stored for leaders.
+    /// Bytes of record batches received from leaders and stored.
     pub bytes_in: Counter,
-    /// Proposals to the controller that were refused, or whose outcome is not known.
+    /// ISR proposals that the controller rejected, or whose outcome is unknown.
     pub failed_isr_updates: Counter,
-    /// How long it took from an append until all in-sync replicas had it, where somebody has waited for that. Microseconds.
+    /// The time from an `acks=all` append until all in-sync replicas have it.
     pub replicated: RefCell<Histogram>,
     isr_shrinks: Counter,
     isr_expands: Counter,
 }
 
-/// What a proposal of other in-sync replicas would change.
+/// The effect of an ISR proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IsrChange {
-    /// One is in sync no more.
+    /// Whether a replica leaves the ISR.
     pub shrinks: bool,
-    /// One more is in sync.
+    /// Whether a replica joins the ISR.
     pub expands: bool,
 }
 
 impl ReplicationCounters {
-    /// The controller has answered a proposal.
+    /// Counts the outcome of an ISR proposal.
     pub fn note_proposal(&self, is_accepted: bool, change: IsrChange) {
         if !is_accepted {
             return self.failed_isr_updates.increment();
@@ -46,7 +46,7 @@ impl ReplicationCounters {
         self.isr_expands.add(change.expands.into());
     }
 
-    /// Adds them.
+    /// Adds the counters to `samples`.
     pub fn collect(&self, samples: &mut Samples) {
         let counters = [
             (
@@ -80,14 +80,14 @@ impl ReplicationCounters {
     }
 }
 
-/// How far a follower is behind, in the partition in which it is most.
+/// A follower's maximum lag over all partitions.
 #[derive(Debug, Clone, Copy, Default)]
 struct Lag {
     records: i64,
     behind_ms: i64,
 }
 
-/// Adds the metrics of the whole broker: what replicas it has by the metadata.
+/// Adds the broker-wide replica counts, which are derived from the metadata.
 pub fn collect_census(census: &BrokerCensus, samples: &mut Samples) {
     let gauges = [
         ("partition_count", "Replicas on this broker.", census.replicas),
@@ -118,7 +118,7 @@ pub fn collect_census(census: &BrokerCensus, samples: &mut Samples) {
     }
 }
 
-/// Adds how far the replicas of one shard and their followers are behind.
+/// Adds the lags of a shard's replicas and of their followers.
 pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
     let now_ms = host.now_ms();
     let mut of_followers: BTreeMap<BrokerId, Lag> = BTreeMap::new();
@@ -127,7 +127,7 @@ pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
         let (replica, end) = (hosted.replica.borrow(), hosted.log.offsets().log_end_offset);
         for status in replica.followers(now_ms) {
             let lag = of_followers.entry(status.id).or_default();
-            // One that has not answered in this epoch may have everything.
+            // A follower that has not replied in this epoch may be caught up.
             let records = status.durable_end.map_or(0, |durable_end| end.0 - durable_end.0);
             lag.records = lag.records.max(records);
             lag.behind_ms = lag.behind_ms.max(status.behind_ms);
@@ -158,7 +158,7 @@ pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
     );
 }
 
-/// Records that a log with this end lacks.
+/// Returns how many offsets `end` is behind `leader_end`.
 pub fn behind(leader: Offset, end: Offset) -> i64 {
     (leader.0 - end.0).max(0)
 }

@@ -1,25 +1,32 @@
-//! Replication: the shell around [`coord::replica`]. It owns what a [`coord::replica::Replica`] only decides about: logs, links, waiting producers.
+//! Replication: the shell around [`coord::replica`]. It performs the I/O for each
+//! [`coord::replica::Replica`], and owns the logs, links and waiting producers.
 //!
-//! - `host`: what a shard is to its replicas, so that they also run in a test without sockets, and in the simulator;
-//! - [`replicas`]: the replicas of a shard: inputs in, effects carried out;
-//! - `hosted`: one of them, with its log and whoever waits for it;
-//! - `outbox`: what is to be said to one follower, and the next frame for it; `frame_limit`: how large that may be;
-//! - `stale_leader`: leaders that nobody follows any more, and do not know it;
-//! - [`storing`]: a follower's side: what a leader's message does to the log; `aside`: its former log, while it copies a partition again;
-//! - [`log_start`]: how the log start offset reaches followers; `release`: when those of a tiered log may follow it;
-//! - `message`: the frames, byte by byte;
-//! - [`links`]: both ends of the links;
-//! - [`witness`]: what a simulation sees of replicas;
-//! - `pace`: how fast followers that are behind are served from segments, and throttled ones at all; [`throttle`]: the rates for these;
-//! - [`metrics`]: what operators watch.
+//! - `host`: the interface to the shard, which unit tests and the simulator also implement;
+//! - [`replicas`]: a shard's replicas; delivers their inputs and applies their effects;
+//! - `hosted_replica`: one replica, with its log and waiters;
+//! - `outbox`: builds the frames for one follower; `frame_limit`: their maximum size;
+//! - `stale_leader`: detects leaders that can no longer commit;
+//! - [`follower`]: applies a leader's messages to the log; `former_log`: the log saved while a partition is
+//!   copied again;
+//! - [`log_start`]: replicates the log start offset; `release`: delays that for tiered logs until their
+//!   chunks are verified;
+//! - `message`: the wire format;
+//! - [`links`]: the tasks at both ends of a link;
+//! - [`event`]: the replica events that the simulator observes;
+//! - `rate_limiter`: limits catch-up reads and throttled replication; [`throttle`]: computes the throttled
+//!   rates;
+//! - [`metrics`]: counters and lag gauges.
 //!
-//! A leader's shard dials one link to each node that follows it in anything, and all its partitions with that node share it: a frame carries whatever
-//! is ready, as slices of the cache. Costs follow the bytes; a partition without news costs nothing and has no timer. The follower's node hands each
-//! partition of a frame to the shard that owns it. That one appends to its journal and says what is durable once for each of its commits. How many bytes may be
-//! under way to a follower is bounded; it gives them back when it has taken them.
+//! A leader's shard opens one link to each node that follows any of its partitions, and those partitions
+//! share the link. A frame carries all data that is ready, as slices of the cache. The cost is proportional
+//! to the bytes sent: an idle partition costs nothing and has no timer. The follower's node dispatches each
+//! partition of a frame to the owning shard, which appends to its journal and reports the durable end offsets
+//! once per commit. The bytes in flight to a follower are bounded, and the follower returns credit as it
+//! processes frames.
 //!
-//! A message that cannot be stored at present (no space, say) ends the link instead: with the next one everything that was under way is said again. What is wrong
-//! with one partition, such as a batch that its follower does not take or cannot read, concerns that partition alone: it falls out of sync, and the link goes on.
+//! If a follower temporarily cannot store a message, for example because its disk is full, it closes the
+//! link, and the leader resends everything in flight on the next one. A problem with one partition, such as
+//! an oversized or corrupt batch, affects only that partition: it falls out of sync, and the link stays up.
 
 mod aside;
 mod frame_limit;

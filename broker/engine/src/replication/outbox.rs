@@ -1,4 +1,4 @@
-//! What is to be said to one follower.
+//! The outbox of one follower: schedules the partitions with data to send, and builds their frames.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,38 +26,39 @@ use super::throttle::Ends;
 
 const LOGGER: &str = "broker::replication::outbox";
 
-/// How much goes to a follower at a time. Bytes.
+/// The size limits for sending to a follower, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameSizes {
-    /// A frame takes no further partition from this size on.
+    /// The frame size at which no more partitions are added.
     pub frame: usize,
-    /// Most bytes of one partition in a frame, unless a single batch is larger.
+    /// The maximum per partition and frame, unless a single batch is larger.
     pub partition: usize,
-    /// So much may be under way to a follower before it says that it has taken some of it.
+    /// The flow control window: the unacknowledged bytes at which sending pauses.
     pub in_flight: usize,
 }
 
 impl Default for FrameSizes {
-    /// What brokers have; simulated ones have less to say.
+    /// The sizes for real brokers. The simulator uses smaller ones.
     fn default() -> Self {
         FrameSizes { frame: 1 << 20, partition: 512 << 10, in_flight: 8 << 20 }
     }
 }
 
-/// What retention has just taken is looked for again so much later. Milliseconds.
+/// The backoff after a read that raced with retention.
 const RETENTION_PAUSE_MS: u64 = 5;
-/// A new high watermark waits so long for batches that it could go along with. Milliseconds.
+/// How long a high watermark update waits to be piggybacked on batches.
 const LONE_WATERMARK_DELAY_MS: i64 = 5;
 
-/// Partitions whose next batch is more than the follower takes are looked at again after so long: retention may have taken it. Milliseconds.
+/// The retry interval for partitions whose next batch exceeds the follower's limit. Retention may have
+/// deleted the batch by then.
 const HELD_MS: i64 = DOUBT_MS;
 
-/// The rates for throttled replicas are looked up again after so long, because others may have begun or ceased to send. Milliseconds.
+/// How often the throttled rates are recomputed, because the number of senders that share them changes.
 const RATES_KEPT_MS: i64 = 1_000;
-/// Enough for some thousands of producers.
+/// Enough for a few thousand producers.
 const SEED_BYTES_MAX: usize = 1 << 20;
 
-/// Partitions in the order in which they came, each once.
+/// A FIFO queue of distinct partitions.
 #[derive(Default)]
 struct Queue {
     order: VecDeque<TopicIdPartition>,
@@ -65,7 +66,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Adds a partition; answers whether it was not there.
+    /// Appends a partition. Returns false if it is already queued.
     fn push(&mut self, id: TopicIdPartition) -> bool {
         let is_new = self.members.insert(id);
         if is_new {
@@ -95,42 +96,41 @@ impl Queue {
     }
 }
 
-/// Partitions with something to say to one follower, each once.
+/// The partitions that have data to send to one follower.
 pub struct Outbox {
     follower: BrokerId,
     sizes: FrameSizes,
-    /// What goes to it of partitions in which it is throttled, and not in sync.
+    /// The follower-side throttle, for throttled partitions in which the follower is out of sync.
     throttle: Pace,
-    /// When the rates for throttled replicas were looked up.
     rates_of_ms: Cell<Option<MonotonicMs>>,
     ready: RefCell<Queue>,
-    /// Their batches gather in a commit that has yet to begin.
+    /// The partitions whose next batches cannot be read until the next journal commit starts.
     unreadable: RefCell<Queue>,
-    /// They have nothing to say but how far everything is committed.
+    /// The partitions with only a new high watermark to send.
     lone: RefCell<Vec<TopicIdPartition>>,
-    /// Since when the first of them waits. Milliseconds.
+    /// The time at which `watermark_only` became non-empty.
     lone_since_ms: Cell<MonotonicMs>,
     in_flight: Cell<usize>,
     limit: Cell<FrameLimit>,
-    /// Their next batch is more than the follower takes.
+    /// The partitions whose next batch exceeds the follower's frame limit.
     held: RefCell<Queue>,
-    /// Since when the first of them waits. Milliseconds.
+    /// The time at which `oversized` became non-empty.
     held_since_ms: Cell<MonotonicMs>,
     signal: Rc<WakeSignal>,
 }
 
-/// How many bytes of batches a partition may put into a frame.
+/// The space in a frame for one partition's batches.
 #[derive(Clone, Copy)]
 struct Room {
-    /// More than this only if one batch is larger.
+    /// The soft limit, exceeded only by a single larger batch.
     wanted: usize,
-    /// The follower takes no more.
+    /// The hard limit, derived from the follower's maximum frame size.
     most: usize,
-    /// The frame is empty.
+    /// Whether the frame is still empty.
     is_first: bool,
 }
 
-/// One message on its way into a frame.
+/// One partition's message, ready to be added to a frame.
 struct Said {
     append: Append,
     consumers_from: Offset,
@@ -138,15 +138,15 @@ struct Said {
     seed: Option<Bytes>,
 }
 
-/// What there is to do for one partition.
+/// The next step for one partition.
 enum Next {
     Nothing,
-    /// Its batches cannot be read yet.
+    /// The batches cannot be read yet.
     Unreadable,
     LoneWatermark,
-    /// Batches of segments, for which it is too early.
+    /// The read must wait this many milliseconds, for a rate limit or a retry.
     Paced(u64),
-    /// The next batch, of so many bytes, is more than may still go into the frame.
+    /// The next batch, of this size in bytes, does not fit in the frame.
     TooLarge(usize),
     Say(Said),
 }
@@ -170,28 +170,28 @@ impl Outbox {
         }
     }
 
-    /// A partition has something to say.
+    /// Schedules a partition that has data to send.
     pub(super) fn note(&self, id: TopicIdPartition) {
-        // What cannot be read yet is looked at again when a commit begins, and not for each batch that joins it.
+        // An unreadable partition is retried when a commit starts, not on every append.
         let has_to_wait = self.unreadable.borrow().contains(&id) || self.held.borrow().contains(&id);
         if !has_to_wait && self.ready.borrow_mut().push(id) {
             self.signal.wake();
         }
     }
 
-    /// A commit has begun: what it holds can be read.
+    /// Reschedules the unreadable partitions. Called when a commit starts, which makes its batches readable.
     pub(super) fn readable(&self) {
         let unreadable = self.unreadable.take();
         unreadable.order.into_iter().for_each(|id| self.note(id));
     }
 
-    /// The rates for throttled replicas may be others.
+    /// Forces a refresh of the throttled rates.
     pub(super) fn rates_changed(&self) {
         self.rates_of_ms.set(None);
         self.signal.wake();
     }
 
-    /// A new link: nothing is under way on it.
+    /// Resets flow control and reschedules the parked partitions for a new link.
     pub(super) fn forget(&self) {
         self.in_flight.set(0);
         self.readable();
@@ -199,7 +199,7 @@ impl Outbox {
         self.signal.wake();
     }
 
-    /// What becomes known of how large a frame the follower takes.
+    /// Updates the follower's frame size limit.
     pub(super) fn update_limit(&self, update: impl FnOnce(&mut FrameLimit)) {
         let mut limit = self.limit.get();
         update(&mut limit);
@@ -219,7 +219,7 @@ impl Outbox {
         held.order.into_iter().for_each(|id| self.note(id));
     }
 
-    /// The follower has taken so much.
+    /// Applies flow control credit from the follower.
     pub fn stored(&self, bytes: u64) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self.in_flight.set(self.in_flight.get().saturating_sub(bytes));
@@ -229,7 +229,7 @@ impl Outbox {
         self.signal.wake();
     }
 
-    /// Whether the follower has as much to do as it may have.
+    /// Returns whether the flow control window is full.
     pub fn is_full(&self) -> bool {
         self.in_flight.get() >= self.sizes.in_flight
     }
@@ -238,7 +238,8 @@ impl Outbox {
         self.ready.borrow_mut().pop()
     }
 
-    /// The next frame for the follower, as slices; waits until there is one and the follower has room. It counts as sent: if it cannot be, the link has to go.
+    /// Waits for data and window space, and returns the next frame as slices. The frame counts as sent, so
+    /// the caller must close the link if sending fails.
     pub async fn next_frame<H: Host>(&self, host: &Rc<H>) -> Vec<Bytes> {
         loop {
             if self.is_full() {
@@ -255,14 +256,14 @@ impl Outbox {
                 self.signal.wait().await;
                 continue;
             };
-            // Whoever waits for a low rate hears of a higher one.
+            // Cap the sleep, so that a raised rate takes effect promptly.
             let timer = host.sleep(Duration::from_millis(delay_ms.min(RATES_KEPT_MS as u64)));
             let signal = std::pin::pin!(self.signal.wait());
             futures::future::select(signal, timer).await;
         }
     }
 
-    /// Whether new high watermarks have waited for long enough; then they are ready.
+    /// Schedules the deferred high watermark updates if their delay has passed. Returns whether it has.
     fn lone_is_due(&self, now_ms: MonotonicMs) -> bool {
         let waited_ms = now_ms - self.lone_since_ms.get();
         let is_due = !self.lone.borrow().is_empty() && waited_ms >= LONE_WATERMARK_DELAY_MS;
@@ -281,7 +282,8 @@ impl Outbox {
         lone.push(id);
     }
 
-    /// What is ready now, if anything; and for how long nothing may be read from segments, if something waits for that.
+    /// Builds a frame from the ready partitions, if any. Also returns the delay in ms if a partition is rate
+    /// limited.
     pub(super) async fn gather<H: Host>(&self, host: &Rc<H>) -> (Option<Vec<Bytes>>, Option<u64>) {
         let lone_too = self.lone_is_due(host.now_ms());
         self.look_up_rates(host);
@@ -319,7 +321,7 @@ impl Outbox {
                     );
                     self.hold(id, host.now_ms());
                 }
-                // It begins the next frame.
+                // Put the partition first in the next frame.
                 Next::TooLarge(_) => {
                     self.ready.borrow_mut().push_front(id);
                     break;
@@ -333,7 +335,7 @@ impl Outbox {
                 }
             }
         }
-        // Others come first; whoever has nothing more to say is not asked a third time.
+        // Requeue the partitions that have more to send, at the back for fairness.
         for id in again.into_iter().chain(paced) {
             let hosted = host.replicas().get(&id);
             let has_more =
@@ -350,7 +352,8 @@ impl Outbox {
         (Some(builder.finish()), paced_ms)
     }
 
-    /// A new rate counts at once; that it has to be shared with more or fewer, a little later.
+    /// Refreshes the throttled rates. A config change applies immediately, and a change in the number of
+    /// senders within `RATES_REFRESH_MS`.
     fn look_up_rates<H: Host>(&self, host: &Rc<H>) {
         let now_ms = host.now_ms();
         if self.rates_of_ms.get().is_some_and(|at_ms| now_ms - at_ms < RATES_KEPT_MS) {
@@ -362,7 +365,7 @@ impl Outbox {
         self.throttle.set_rate(rates.follower);
     }
 
-    /// Whether what the follower gets of a partition is held to the rates for throttled replicas: not once it is in sync.
+    /// Returns which throttles apply to a partition. None does while the follower is in sync.
     fn throttled<H: Host>(&self, host: &Rc<H>, hosted: &Hosted<H::Disk>) -> Ends<bool> {
         let limited =
             Ends { leader: host.replicas().throttle.is_limited(), follower: self.throttle.is_limited() };
@@ -398,7 +401,8 @@ impl Outbox {
         let throttles = throttles.iter().filter(|(applies, _)| *applies).map(|(_, pace)| *pace);
         let paces = is_cold.then_some(&replicas.pace).into_iter().chain(throttles.clone());
         if !next.is_probe {
-            // If retention has deleted all that the follower lacks, it only has to hear of the new start.
+            // If retention has deleted all records that the follower lacks, it only needs the new log start
+            // offset.
             if next.has_batches && !can_read && next.from < hosted.log.offsets().log_end_offset {
                 return Next::Unreadable;
             }
@@ -433,7 +437,8 @@ impl Outbox {
         if !can_read {
             return Next::Say(Said { append, consumers_from, batches: Few::new(), seed });
         }
-        // The first partition of a frame gets on in any case. One that asks where the logs agree sends little: most of the time they do not, there.
+        // The first partition of a frame always makes progress. A probe carries little data, because the logs
+        // usually do not match at its offset.
         let max_bytes = if next.is_probe { room.wanted.min(64 << 10) } else { room.wanted };
         let max_bytes = throttles.map(Pace::read_bytes_max).fold(max_bytes, usize::min);
         let at_least_one = room.is_first || next.is_probe;
@@ -442,14 +447,15 @@ impl Outbox {
             Err(error) => {
                 hosted.replica.borrow_mut().not_sent(self.follower);
                 if let ReadError::OffsetOutOfRange { .. } = error {
-                    // Retention was faster; next time the log begins later.
+                    // Retention deleted the records. The retry starts at the new log start offset.
                     return Next::Paced(RETENTION_PAUSE_MS);
                 }
                 broker_log::warn!(partition = %hosted.id, offset = from.0, %error, "cannot read the records that a follower needs");
                 return Next::Unreadable;
             }
         };
-        // Without any batch there was no room for the next one: it must not wait until others have nothing more to say.
+        // An empty read means that the next batch did not fit. Report it as too large, so that busy
+        // partitions cannot starve it.
         let has_no_room = !at_least_one && read.bytes == 0 && read.next_offset <= from;
         if read.bytes > room.most || has_no_room {
             hosted.replica.borrow_mut().not_sent(self.follower);
@@ -460,7 +466,8 @@ impl Outbox {
         let leads_still =
             matches!(replica.role(), Role::Leader { .. }) && replica.leader_epoch() == append.leader_epoch;
         let first = read.slices.first().and_then(|slice| records::iter_batches(slice).next()?.ok());
-        // The batch that holds the offset comes whole, also where it begins earlier; replicas agree on where batches begin.
+        // The read returns the whole batch that contains `from`, even if it starts earlier. Replicas must
+        // agree on batch boundaries.
         let begins_there = first.is_none_or(|first| Offset(first.base_offset()) >= from);
         if !leads_still || !begins_there {
             return Next::Nothing;

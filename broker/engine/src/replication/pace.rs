@@ -1,26 +1,28 @@
-//! How fast followers that are behind are served from segments, so that live traffic keeps its latency, and throttled ones at all. Pure.
+//! A byte rate limiter. It enforces replication throttles and tiering quotas, and limits catch-up reads from
+//! segments to protect the latency of live traffic. Performs no I/O.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use storage::MonotonicMs;
 
-/// A read takes as much at least: it should hold a batch or two.
+/// The minimum read size, enough for a batch or two.
 const READ_BYTES_MIN: usize = 4 << 10;
 
-/// Lets so many bytes a second through, in bursts of at most a tenth of a second's worth or one read. Clones share the rate, also across shards.
+/// A token bucket whose burst is 100 ms of its rate, or one read. Clones share the bucket, even across
+/// shards.
 #[derive(Debug, Clone, Default)]
 pub struct Pace(Arc<Mutex<Bucket>>);
 
 #[derive(Debug, Default)]
 struct Bucket {
     bytes_per_second: u64,
-    /// Bytes that may be read now; negative: the last read took more than there was.
+    /// The bytes that may be read now. Negative after a read that exceeded the credit.
     credit: i64,
     earned_to_ms: MonotonicMs,
 }
 
 impl Pace {
-    /// `bytes_per_second` of 0 is no limit.
+    /// Creates a limiter. A rate of 0 means unlimited.
     pub fn new(bytes_per_second: u64) -> Self {
         Pace(Arc::new(Mutex::new(Bucket { bytes_per_second, ..Bucket::default() })))
     }
@@ -29,22 +31,20 @@ impl Pace {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is a limit.
     pub fn is_limited(&self) -> bool {
         self.bucket().bytes_per_second > 0
     }
 
-    /// Lets another number of bytes through from now on.
     pub fn set_rate(&self, bytes_per_second: u64) {
         self.bucket().bytes_per_second = bytes_per_second;
     }
 
-    /// The most that one read should take, so that it is not followed by a long silence.
+    /// Returns the recommended maximum read size, which avoids a long stall after the read.
     pub fn read_bytes_max(&self) -> usize {
         usize::try_from(self.bucket().bytes_per_second).unwrap_or(usize::MAX).max(READ_BYTES_MIN)
     }
 
-    /// How long to wait before the next read; 0: it may begin. Milliseconds.
+    /// Returns how long to wait before the next read, or 0 if it may start now.
     pub fn wait_ms(&self, now_ms: MonotonicMs) -> u64 {
         let mut bucket = self.bucket();
         if bucket.bytes_per_second == 0 {
@@ -57,7 +57,7 @@ impl Pace {
         if bucket.credit >= 0 { 0 } else { (-bucket.credit * 1000 / rate) as u64 + 1 }
     }
 
-    /// So much was read.
+    /// Charges `bytes` to the bucket.
     pub fn took(&self, bytes: usize) {
         let mut bucket = self.bucket();
         if bucket.bytes_per_second > 0 {
@@ -77,7 +77,7 @@ mod tests {
         while now_ms < 10_000 {
             match pace.wait_ms(MonotonicMs(now_ms)) {
                 0 => {
-                    // As another shard would.
+                    // Use a clone, as another shard would.
                     pace.clone().took(64 << 10);
                     read += 64 << 10;
                 }

@@ -1,5 +1,6 @@
-//! A follower of a tiered log may have the last intact copy of records that its leader no longer has locally. So it takes over the
-//! leader's local start only after [tiered storage](crate::remote) has verified their chunks.
+//! Delays the deletion of a tiered follower's records. The follower may have the last intact copy of records
+//! that its leader has evicted, so it adopts the leader's local start offset only after [tiered
+//! storage](crate::remote) has verified their chunks.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,19 +14,20 @@ use super::host::Host;
 use super::hosted::{Arrived, Hosted};
 use super::replicas::{input, send_replies};
 
-/// The records that a follower may delete.
+/// Tracks which records a follower may delete.
 #[derive(Default)]
 pub(super) struct Release {
-    /// The leader no longer has the records below it.
+    /// The offset below which the leader has no local records.
     requested_end: Cell<Offset>,
     verified_end: Cell<Offset>,
-    /// The log has the same records below this offset as the leader of this epoch.
+    /// A leader epoch, and the offset below which this log matches that epoch's leader.
     common_end: Cell<Option<(LeaderEpoch, Offset)>>,
-    /// A message was dropped, and the leader waits for a response.
+    /// Whether a message was dropped and the leader is still waiting for a reply.
     owes_position: Cell<bool>,
 }
 
-/// Requests a verification of the records below `end`. Returns the end of those that may be deleted now.
+/// Requests verification of the records below `end`. Returns the offset below which records may already be
+/// deleted.
 fn request<D: Disk>(hosted: &Hosted<D>, end: Offset) -> Offset {
     let (log, release) = (&hosted.log, &hosted.release);
     let released_end = release.verified_end.get().max(log.local_start_offset());
@@ -35,18 +37,20 @@ fn request<D: Disk>(hosted: &Hosted<D>, end: Offset) -> Offset {
     end.min(released_end)
 }
 
-/// The follower has stored a message of `epoch` that ends at `match_end`.
+/// Records that the log matches the leader of `epoch` up to `match_end`.
 pub(super) fn note_match<D: Disk>(hosted: &Hosted<D>, epoch: LeaderEpoch, match_end: Offset) {
     hosted.release.common_end.set(Some((epoch, match_end)));
 }
 
-/// The end of the follower's records that a leader of `epoch` or later also has. `None` until it has heard from one.
+/// Returns the offset up to which the follower matches a leader of `epoch` or later. `None` until such a
+/// leader has contacted it.
 pub(crate) fn common_end(host: &impl Host, id: &TopicIdPartition, epoch: LeaderEpoch) -> Option<Offset> {
     let (known_in, end) = host.replicas().get(id)?.release.common_end.get()?;
     (known_in >= epoch).then_some(end)
 }
 
-/// Where `log` diverges from a leader's that has these epochs below `start`. `None` if they share none.
+/// Returns the offset at which `log` diverges from a leader's log that has `epochs` below `start`. `None` if
+/// they share no epoch.
 fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Option<Offset> {
     let ends = std::iter::once(start).chain(epochs.iter().rev().map(|entry| entry.start_offset));
     epochs.iter().rev().zip(ends).find_map(|(entry, end)| {
@@ -55,7 +59,8 @@ fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Optio
     })
 }
 
-/// Where the log may start if the leader's starts at `start`. The leader repeats that until the follower has confirmed it.
+/// Returns how far the log start may advance toward the leader's `start`. The leader resends it until the
+/// follower confirms it.
 pub(super) fn permitted_start<D: Disk>(hosted: &Hosted<D>, start: Offset) -> Offset {
     if start <= hosted.log.local_start_offset() && !is_pending(hosted)
         || hosted.log.config().tiering.is_none()
@@ -66,13 +71,14 @@ pub(super) fn permitted_start<D: Disk>(hosted: &Hosted<D>, start: Offset) -> Off
     request(hosted, start)
 }
 
-/// Whether the log has records that the replica has already given up.
+/// Returns whether the log still has records below the state machine's log start.
 fn is_pending<D: Disk>(hosted: &Hosted<D>) -> bool {
     hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
 }
 
-/// A leader's message from the start of its log lacks the previous epoch, so a follower that ends there would restart. If the seed shows
-/// that their logs match, it continues instead, and stays in sync without the bucket.
+/// A leader's message from the start of its log lacks the previous epoch, so a follower that ends there would
+/// restart. If the seed shows that their logs match, it continues instead, and stays in sync without the
+/// bucket.
 pub(super) fn add_previous_epoch<D: Disk>(hosted: &Hosted<D>, arrived: &mut Arrived) {
     let Some(last) = arrived.seed.as_ref().and_then(|seed| seed.epochs.last()) else { return };
     let (replica, append) = (hosted.replica.borrow(), &mut arrived.append);
@@ -83,7 +89,8 @@ pub(super) fn add_previous_epoch<D: Disk>(hosted: &Hosted<D>, arrived: &mut Arri
     }
 }
 
-/// Whether a message has to be dropped, because it would restart the log before its records are verified.
+/// Returns whether a message must be dropped because it would restart the log before its records are
+/// verified.
 pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spans: &[BatchSpan]) -> bool {
     // Only a message with a seed restarts a tiered log beyond offset 0.
     let Some(seed) = arrived.seed.as_ref().filter(|_| hosted.log.config().tiering.is_some()) else {
@@ -93,7 +100,8 @@ pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spa
     let outcome = trial.append_received(arrived.route.leader, &arrived.append, spans, &mut Vec::new());
     let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
     // Records that the leader has replaced are not worth keeping, and must never be uploaded.
-    // Without a common epoch all are kept, and none is uploaded: an unclean election may have replaced committed ones too.
+    // Without a common epoch all are kept, and none is uploaded: an unclean election may have replaced
+    // committed ones too.
     let diverges_at = divergence(hosted.replica.borrow().log(), &seed.epochs, start);
     note_match(hosted, arrived.append.leader_epoch, diverges_at.unwrap_or(Offset::ZERO));
     let end = diverges_at.unwrap_or(start).min(hosted.log.offsets().log_end_offset);
@@ -102,14 +110,14 @@ pub(super) fn defers_restart<D: Disk>(hosted: &Hosted<D>, arrived: &Arrived, spa
     is_deferred
 }
 
-/// The end of the local records whose chunks a follower waits to have verified.
+/// Returns the end offset of a follower's pending verification request, if any.
 pub(crate) fn requested_end(host: &impl Host, id: &TopicIdPartition) -> Option<Offset> {
     let hosted = host.replicas().get(id)?;
     let Release { requested_end, verified_end, .. } = &hosted.release;
     Some(requested_end.get()).filter(|end| *end > verified_end.get())
 }
 
-/// The follower's records below `end` are in intact chunks, or were deleted.
+/// Records that the follower's records below `end` are in intact chunks or were deleted.
 pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset) {
     let Some(hosted) = host.replicas().get(id) else { return };
     let release = &hosted.release;
@@ -124,7 +132,7 @@ pub(crate) fn verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition, end: Offset
 }
 
 impl Release {
-    /// The log has other records now.
+    /// Clears the state after the log was restarted.
     pub(super) fn reset(&self) {
         self.requested_end.take();
         self.verified_end.take();

@@ -1,4 +1,4 @@
-//! The replicas of a shard: what happens is given to them, and what follows is carried out.
+//! The replicas of a shard: delivers events to their state machines and applies the resulting effects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,12 +25,12 @@ use super::pace::Pace;
 use super::witness::Seen;
 use super::{log_start, stale_leader, storing};
 
-/// Partitions of which leaders may know earlier than this node, at once. For more, their links are ended, so that they ask again.
+/// The maximum size of `early_contacts`. On overflow, their links are closed so that the leaders probe again.
 const EARLY_MAX: usize = 50_000;
 
-/// A shard's replicas, and what is to be said to their followers.
+/// A shard's replicas and the outboxes of their followers.
 pub struct Replicas<D: Disk> {
-    /// Nothing is led or followed before the broker is registered.
+    /// `None` until the broker is registered. No replica starts before that.
     config: Cell<Option<ReplicaConfig>>,
     table: RefCell<AHashMap<TopicIdPartition, Rc<Hosted<D>>>>,
     /// Replicas that cannot start yet, with the states that they have missed.
@@ -38,27 +38,26 @@ pub struct Replicas<D: Disk> {
     /// Removed replicas whose last operation on the log is still in progress.
     stopping: RefCell<BTreeSet<TopicIdPartition>>,
     outboxes: RefCell<BTreeMap<BrokerId, Rc<Outbox>>>,
-    /// Replicas to which time matters.
+    /// The replicas that have pending timeouts.
     watched: RefCell<Vec<TopicIdPartition>>,
-    /// Fires when there is one.
+    /// Signaled when a tick becomes necessary.
     watch_wanted: Rc<WakeSignal>,
     replies: RefCell<BTreeMap<Route, Vec<PartitionReply>>>,
     /// Links whose batches were dropped because disk space is low.
     dropped_from: RefCell<BTreeSet<Route>>,
-    /// How leaders have sent for partitions that are not known here yet.
+    /// The leader contacts for partitions that have no replica here yet.
     early: RefCell<AHashMap<TopicIdPartition, Heard>>,
-    /// Brokers that this one does not reach while it hears no active controller either.
+    /// The unreachable brokers. Empty while this broker is in contact with an active controller.
     pub(super) unreachable: RefCell<BTreeSet<BrokerId>>,
     pub(super) pace: Pace,
-    /// What goes to replicas that are not in sync, of partitions whose leader is throttled.
+    /// The leader-side throttle, for out-of-sync followers of throttled partitions.
     pub(super) throttle: Pace,
-    /// What operators watch.
     pub counters: ReplicationCounters,
     pub(super) sizes: FrameSizes,
 }
 
 impl<D: Disk> Replicas<D> {
-    /// No replicas yet. `catch_up` bounds what followers are sent out of segments.
+    /// Creates an empty set. `catch_up` limits the rate at which followers are served from segments.
     pub fn new(catch_up: Pace, sizes: FrameSizes) -> Self {
         Replicas {
             config: Cell::new(None),
@@ -79,12 +78,12 @@ impl<D: Disk> Replicas<D> {
         }
     }
 
-    /// Rates for throttled replicas may have changed.
+    /// Makes all outboxes refresh their throttled rates.
     pub fn rates_changed(&self) {
         self.outboxes.borrow().values().for_each(|outbox| outbox.rates_changed());
     }
 
-    /// The broker is registered: from now on [`state_changed`] is listened to.
+    /// Enables replication once the broker is registered. Until then, [`on_state_changed`] has no effect.
     pub fn begin(&self, config: ReplicaConfig) {
         self.config.set(Some(config));
     }
@@ -94,49 +93,48 @@ impl<D: Disk> Replicas<D> {
         self.config.get().map(|config| config.broker_epoch)
     }
 
-    /// The rule that is left out, for the tests of the tests.
+    /// Returns the bugs planted to verify that the simulator detects them.
     pub(crate) fn planted(&self) -> Planted {
         self.config.get().map(|config| config.planted).unwrap_or_default()
     }
 
-    /// Whether this broker hears no active controller, and does not reach any of these brokers either.
+    /// Returns whether this broker can reach neither an active controller nor any of `others`.
     pub fn is_cut_off_from(&self, mut others: impl Iterator<Item = BrokerId>) -> bool {
         let unreachable = self.unreachable.borrow();
         !unreachable.is_empty() && others.all(|id| unreachable.contains(&id))
     }
 
-    /// The replica of a partition, if there is one here.
+    /// Returns this shard's replica of a partition.
     pub fn get(&self, id: &TopicIdPartition) -> Option<Rc<Hosted<D>>> {
         self.table.borrow().get(id).cloned()
     }
 
-    /// All replicas.
+    /// Returns all replicas, sorted by partition.
     pub fn all(&self) -> Vec<Rc<Hosted<D>>> {
         let mut all: Vec<_> = self.table.borrow().values().cloned().collect();
-        // The table has another order in each process.
+        // Sort for determinism: the hash order differs between processes.
         all.sort_unstable_by_key(|hosted| hosted.id);
         all
     }
 
-    /// The partitions of all replicas, including those that wait to start.
+    /// Returns the partitions of all replicas, including those waiting to start.
     pub fn partitions(&self) -> BTreeSet<TopicIdPartition> {
         self.table.borrow().keys().chain(self.starting.borrow().keys()).copied().collect()
     }
 
-    /// What is to be said to a follower.
     pub fn outbox(&self, follower: BrokerId) -> Option<Rc<Outbox>> {
         self.outboxes.borrow().get(&follower).cloned()
     }
 
-    /// The partition is no longer held here. It may be again soon: a broker that catches up on the metadata hears of both at once, when the leader of then has
-    /// already asked. The way back to that leader is kept, because it asks once.
+    /// Removes a replica, but keeps its leader contact. A broker that is catching up on metadata may add the
+    /// replica again right away, after the leader has already sent its only probe.
     pub fn remove(&self, id: &TopicIdPartition) {
         if let Some(heard) = self.forget(id) {
             self.note_early(*id, heard);
         }
     }
 
-    /// The partition is gone for ever. Returns the way to its leader.
+    /// Removes a replica without keeping its leader contact, which is returned.
     pub fn forget(&self, id: &TopicIdPartition) -> Option<Heard> {
         self.starting.borrow_mut().remove(id);
         let hosted = self.table.borrow_mut().remove(id)?;
@@ -147,25 +145,26 @@ impl<D: Disk> Replicas<D> {
         hosted.heard.get()
     }
 
-    /// Waits until time matters to some replica.
+    /// Waits until a replica or a link needs a tick.
     pub async fn watch(&self) {
         while self.watched.borrow().is_empty() && self.dropped_from.borrow().is_empty() {
             self.watch_wanted.wait().await;
         }
     }
 
-    /// Batches from this link were dropped. [`tick`] ends it once there is space, so that the leader sends them again over the next one.
+    /// Records that batches from a link were dropped. [`tick`] closes the link once there is disk space, so
+    /// that the leader resends them.
     pub(super) fn resend_when_writable(&self, route: Route) {
         if self.dropped_from.borrow_mut().insert(route) {
             self.watch_wanted.wake();
         }
     }
 
-    /// A leader has sent for a partition that is not known here yet.
+    /// Records a leader's contact for a partition that has no replica here yet.
     pub(super) fn note_early(&self, id: TopicIdPartition, heard: Heard) {
         let mut early = self.early.borrow_mut();
         if early.len() >= EARLY_MAX {
-            // A leader asks once per link.
+            // A leader probes only once per link.
             early.drain().for_each(|(_, heard)| self.resend_when_writable(heard.route));
         }
         if heard.supersedes(early.get(&id).copied()) {
@@ -173,7 +172,7 @@ impl<D: Disk> Replicas<D> {
         }
     }
 
-    /// A partition that was not known when its leader sent for it has turned out to be another shard's. Returns the way to that leader.
+    /// Removes and returns the early contact of a partition that turned out to belong to another shard.
     pub fn forget_early(&self, id: &TopicIdPartition) -> Option<Heard> {
         self.early.borrow_mut().remove(id)
     }
@@ -196,7 +195,7 @@ impl<D: Disk> Replicas<D> {
     }
 }
 
-/// Gives an input to a replica and carries out what follows.
+/// Feeds an input to a replica's state machine and applies the effects.
 pub(super) fn input<H: Host>(
     host: &Rc<H>,
     hosted: &Rc<Hosted<H::Disk>>,
@@ -207,7 +206,7 @@ pub(super) fn input<H: Host>(
     carry_out(host, hosted, effects);
 }
 
-/// Carries out what a replica has decided. Replies gather until [`send_replies`].
+/// Applies a replica's effects. Replies are buffered until [`send_replies`].
 pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, effects: Vec<Effect>) {
     let replicas = host.replicas();
     for effect in effects {
@@ -218,7 +217,8 @@ pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, eff
                 replicas.keep_watching(hosted);
             }
             Effect::Reply(addressed) => {
-                // Without a way it is lost, as with a broken link: the leader asks when there is a new one.
+                // Without a route, the reply is lost as on a broken link. The leader probes again on the next
+                // link.
                 let route = hosted.heard.get().map(|heard| heard.route);
                 if let Some(route) = route.filter(|route| route.leader == addressed.to) {
                     let reply = PartitionReply { id: hosted.id, reply: addressed.reply };
@@ -228,7 +228,7 @@ pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, eff
             Effect::HighWatermark(high_watermark) => {
                 hosted.log.advance_high_watermark(high_watermark);
                 hosted.answer_committed();
-                // Followers hear of it with the next batches, or alone.
+                // Send the high watermark to the followers, with the next batches or on its own.
                 for status in hosted.replica.borrow().followers(host.now_ms()) {
                     if let Some(outbox) = replicas.outbox(status.id) {
                         outbox.note(hosted.id);
@@ -249,25 +249,26 @@ pub(super) fn carry_out<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, eff
     }
 }
 
-/// Tells everybody here whom the replica's role to clients concerns that it is another one.
+/// Notifies the waiters, the host and the readers that the replica's client-visible role has changed.
 pub(super) fn tell_role<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) {
     let role = hosted.role();
     if !matches!(role, Role::Leader { .. }) {
         hosted.dismiss_waiters();
     }
     host.role_changed(hosted.id, role);
-    // Consumers that wait for more hear that somebody else leads.
+    // Wake pending fetches, so that they observe the leader change.
     hosted.log.wake_readers();
 }
 
-/// Brings the replies that have gathered on their way: one frame's worth for each link.
+/// Sends the buffered replies, in one batch per link.
 pub(super) fn send_replies<H: Host>(host: &Rc<H>) {
     for (route, replies) in host.replicas().replies.take() {
         host.reply(route, replies);
     }
 }
 
-/// The controller's word about a partition of which this broker is to have a replica; its log is here.
+/// Applies a partition state from the controller, starting the replica if necessary. The log must exist on
+/// this shard.
 pub fn state_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition, state: PartitionState) {
     let replicas = host.replicas();
     if let Some(hosted) = replicas.get(id) {
@@ -279,7 +280,7 @@ pub fn state_changed<H: Host>(host: &Rc<H>, id: &TopicIdPartition, state: Partit
     }
 }
 
-/// Starts a replica that is still wanted, as soon as its log is durable and no former replica can change it.
+/// Starts a pending replica as soon as its log is durable and no former replica can change it.
 fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     let replicas = host.replicas();
     let (Some(config), Some(log)) = (replicas.config.get(), host.store().partition(&id)) else {
@@ -305,17 +306,17 @@ fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     send_replies(host);
 }
 
-/// A replica's work queue is empty. If it was removed meanwhile, its successor may start.
+/// Called when a replica's work queue is empty. If the replica has been removed, starts its successor.
 pub(super) fn work_ended<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     if host.replicas().stopping.borrow_mut().remove(&id) {
         start(host, id);
     }
 }
 
-/// While it lives, no replica of a partition starts.
+/// Prevents a partition's replica from starting until dropped.
 pub(crate) struct Pause<'a, H: Host>(&'a Rc<H>, TopicIdPartition);
 
-/// `None` if a replica can still change the log.
+/// Blocks the start of a partition's replica. Returns `None` if a replica can still change the log.
 pub(crate) fn pause<H: Host>(host: &Rc<H>, id: TopicIdPartition) -> Option<Pause<'_, H>> {
     (host.replicas().get(&id).is_none() && host.replicas().stopping.borrow_mut().insert(id))
         .then(|| Pause(host, id))
@@ -327,19 +328,19 @@ impl<H: Host> Drop for Pause<'_, H> {
     }
 }
 
-/// Why a leader does not append.
+/// The error of an append on a leader.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LeadError {
-    /// Replication does not allow it: NOT_LEADER_OR_FOLLOWER or NOT_ENOUGH_REPLICAS.
+    /// Replication rejected the append with NOT_LEADER_OR_FOLLOWER or NOT_ENOUGH_REPLICAS.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// The log refuses.
+    /// The log rejected the append.
     #[error(transparent)]
     Log(#[from] AppendError),
 }
 
 impl LeadError {
-    /// Kafka's error code for it.
+    /// Returns the Kafka error code.
     pub fn code(&self) -> ErrorCode {
         match self {
             LeadError::Refused(code) => *code,
@@ -348,9 +349,8 @@ impl LeadError {
     }
 }
 
-/// Appends a batch to a partition that this broker leads, and lets its followers have it. `acks_all` says that the producer wants to hear when all in-sync
-/// replicas have it: then there must be enough of them.
-/// The epoch is the one in which it leads, not that of `context`.
+/// Appends a batch on the leader and schedules its replication. With `acks_all`, the ISR must satisfy
+/// `min.insync.replicas`. The replica's leader epoch overrides the epoch in `context`.
 pub fn append<H: Host>(
     host: &Rc<H>,
     hosted: &Rc<Hosted<H::Disk>>,
@@ -372,7 +372,7 @@ pub fn append<H: Host>(
     Ok(outcome)
 }
 
-/// The journal has done something: see [`CommitEvent`].
+/// Handles a [`CommitEvent`] from the journal.
 pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
     let replicas = host.replicas();
     match event {
@@ -387,7 +387,7 @@ pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
                 let Some(hosted) = replicas.get(id) else { continue };
                 let generation = hosted.generation.get();
                 input(host, &hosted, |replica, _, effects| replica.synced(generation, *end, effects));
-                // The log may have learned earlier what is committed now that it is durable.
+                // The log's high watermark may have been waiting for these records to become durable.
                 hosted.answer_committed();
             }
             send_replies(host);
@@ -395,7 +395,7 @@ pub fn on_commit<H: Host>(host: &Rc<H>, event: CommitEvent<'_>) {
     }
 }
 
-/// A follower has answered.
+/// Handles a follower's replies.
 pub fn replied<H: Host>(host: &Rc<H>, from: BrokerId, replies: &[PartitionReply]) {
     for PartitionReply { id, reply } in replies {
         if let Some(hosted) = host.replicas().get(id) {
@@ -423,14 +423,14 @@ pub(crate) fn awaits_verification(host: &impl Host, id: &TopicIdPartition) -> bo
     host.replicas().get(id).is_some_and(|hosted| hosted.replica.borrow().awaits_verification())
 }
 
-/// The chunks of the leader's local records are intact.
+/// Notifies the leader that the chunks of its local records are intact.
 pub(crate) fn chunks_verified<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     if let Some(hosted) = host.replicas().get(id) {
         input(host, &hosted, |replica, now_ms, effects| replica.chunks_verified(now_ms, effects));
     }
 }
 
-/// A link to `follower` has been opened: what was under way on an earlier one is lost.
+/// Handles a new link to `follower`. Messages in flight on the previous link are lost.
 pub fn link_opened<H: Host>(host: &Rc<H>, follower: BrokerId) {
     if let Some(outbox) = host.replicas().outbox(follower) {
         outbox.forget();
@@ -444,7 +444,7 @@ pub fn link_opened<H: Host>(host: &Rc<H>, follower: BrokerId) {
     }
 }
 
-/// The controller has refused what the partition's leader here has proposed.
+/// Handles the controller's rejection of an ISR proposal.
 pub fn refused<H: Host>(
     host: &Rc<H>,
     id: &TopicIdPartition,
@@ -458,7 +458,8 @@ pub fn refused<H: Host>(
     }
 }
 
-/// Time has passed: for the replicas to which it matters. The others are forgotten until something happens to them.
+/// Ticks the replicas that have pending timeouts. A settled replica is not ticked again until its next
+/// activity.
 pub fn tick<H: Host>(host: &Rc<H>) {
     let replicas = host.replicas();
     if host.store().writable().is_ok() {
@@ -483,7 +484,7 @@ pub fn tick<H: Host>(host: &Rc<H>) {
     }
 }
 
-/// Retention may have moved where logs begin.
+/// Propagates the log start offsets of all logs, which retention may have advanced.
 pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
     for hosted in host.replicas().all() {
         follow_log_start(&hosted);
@@ -491,7 +492,7 @@ pub fn log_starts_moved<H: Host>(host: &Rc<H>) {
     }
 }
 
-/// The same for one log.
+/// Propagates the log start offset of one log.
 pub fn log_start_moved<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     if let Some(hosted) = host.replicas().get(id) {
         follow_log_start(&hosted);
@@ -499,14 +500,14 @@ pub fn log_start_moved<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     }
 }
 
-/// Tells the replica where its log begins.
+/// Updates the state machine's log start offset, unless an operation on the log is in progress.
 pub(super) fn follow_log_start<D: Disk>(hosted: &Hosted<D>) {
     if !hosted.is_busy.get() {
         update_log_start(hosted);
     }
 }
 
-/// Like [`follow_log_start`], for callers that know that no change of the log is in progress.
+/// Like [`update_log_start_if_idle`], for callers that know that the log is not being modified.
 pub(super) fn update_log_start<D: Disk>(hosted: &Hosted<D>) {
     let mut replica = hosted.replica.borrow_mut();
     let start = hosted.log.first_batch_offset();

@@ -1,10 +1,15 @@
-//! Stale leaders: what they take can no longer be committed, and somebody else may lead by now.
+//! Detects stale leaders, whose appends can no longer be committed and which may already have been replaced.
 //!
-//! One is a leader whose follower knows of a later epoch. The other is a leader whose broker hears no active controller, so that it may have been fenced without
-//! knowing, and does not reach a replica that is in sync as far as it knows, so that nothing would be committed even if nobody had been elected. Clients are told
-//! NOT_LEADER_OR_FOLLOWER then and look elsewhere; what is committed can still be read. While only the controllers are away, leaders that reach their followers go on.
+//! A leader is stale in two cases:
 //!
-//! Apache Kafka's brokers go on either way, and their clients wait until their requests have taken too long.
+//! - A follower reports a later leader epoch.
+//! - Its broker can reach neither an active controller nor some member of the ISR. It may have been fenced
+//!   without knowing, and could not commit even if no other leader was elected.
+//!
+//! Clients then get NOT_LEADER_OR_FOLLOWER and look for the new leader. Committed records remain readable. If
+//! only the controllers are unavailable, leaders that reach their followers keep working.
+//!
+//! Apache Kafka's brokers keep leading in both cases, and their clients wait until their requests time out.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -19,7 +24,7 @@ use super::host::Host;
 use super::hosted::Hosted;
 use super::replicas::tell_role;
 
-/// This broker hears no active controller, and does not reach these brokers; or it hears one, then there are none.
+/// Sets the brokers that are unreachable. The set must be empty while an active controller is reachable.
 pub fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
     let replicas = host.replicas();
     if *replicas.unreachable.borrow() == brokers {
@@ -31,13 +36,12 @@ pub fn set_unreachable<H: Host>(host: &Rc<H>, brokers: BTreeSet<BrokerId>) {
     }
 }
 
-/// Somebody knows of a later leader epoch, of which the metadata will tell in time.
+/// Handles a peer's report of a leader epoch that the local metadata has not reached yet.
 pub(super) fn heard_of_later_epoch<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, epoch: LeaderEpoch) {
     hosted.later_epoch.set(hosted.later_epoch.get().max(epoch));
     review(host, hosted);
 }
 
-/// Whether the replica is a stale leader.
 pub(super) fn is_stale_leader<D: Disk>(replicas: &Replicas<D>, hosted: &Hosted<D>) -> bool {
     let replica = hosted.replica.borrow();
     if !matches!(replica.role(), Role::Leader { .. }) {

@@ -1,4 +1,5 @@
-//! A follower's side: what a leader's message, and the controller's word, do to the log. One thing at a time for each partition.
+//! The follower's side of replication: applies leader messages and controller updates to the log, one at a
+//! time per partition.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,10 +20,11 @@ use super::{aside, log_start, release};
 
 const LOGGER: &str = "broker::replication::storing";
 
-/// After a refusal that passes an append is tried again.
+/// The backoff after a transient storage error.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Takes what one frame has for partitions of this shard; the answer comes when all of it is in the journal's hands, or refused.
+/// Processes a frame's appends for this shard. The future completes when all are submitted to the journal or
+/// rejected.
 pub fn receive<H: Host>(
     host: &Rc<H>,
     route: Route,
@@ -32,7 +34,8 @@ pub fn receive<H: Host>(
     let frame = Rc::new(done);
     for PartitionAppends { id, append, consumers_from, batches, seed } in appends {
         let Some(hosted) = host.replicas().get(&id) else {
-            // The metadata is on its way; then the replica introduces itself to its leader.
+            // The metadata has not arrived yet. Once it does, the replica reports its position to this
+            // leader.
             host.replicas().note_early(id, Heard { epoch: append.leader_epoch, round: append.round, route });
             continue;
         };
@@ -41,11 +44,11 @@ pub fn receive<H: Host>(
     }
     drop(frame);
     send_replies(host);
-    // Nobody sends anything: the last part of the frame is dropped.
+    // The channel carries no value. It closes when the last guard of the frame is dropped.
     async move { all_done.await.unwrap_or(()) }
 }
 
-/// Does it now, or in its turn.
+/// Queues work for a replica, and starts it if the replica is idle.
 pub(super) fn enqueue<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, work: Work) {
     hosted.work.borrow_mut().push_back(work);
     if !hosted.is_busy.replace(true) {
@@ -83,7 +86,8 @@ async fn work_off<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     send_replies(host);
 }
 
-/// The batches, and where they lie in the log; `None` if they are none.
+/// Parses and checks batches, and returns them with their offset ranges. Returns `None` if any is corrupt or
+/// incomplete.
 fn whole_batches(bytes: &[u8]) -> Option<(Vec<BatchSpan>, Vec<CheckedBatch<'_>>)> {
     let mut at = 0;
     let (mut spans, mut batches) = (Vec::new(), Vec::new());
@@ -105,7 +109,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
     release::add_previous_epoch(hosted, &mut arrived);
     let Arrived { route, append, consumers_from, batches, .. } = &arrived;
     let Some((spans, batches)) = whole_batches(batches) else {
-        // The frame is as it was sent, so the leader has nothing better to send. Without an answer the partition falls out of sync; others on the link go on.
+        // The frame arrived as it was sent, so a resend would not help. Without a reply, this partition falls
+        // out of sync while the others on the link continue.
         broker_log::error!(
             partition = %hosted.id, leader = route.leader.0, offset = append.previous_end.0,
             "received corrupt record batches from the leader; replication of the partition to this broker has stopped; check the leader's disk"
@@ -121,7 +126,7 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
         return host.replicas().note_early(hosted.id, heard);
     }
     if let Err(error) = hosted.log.writable(&[]) {
-        // Nothing is stored that could not be: the leader says it again with the next link.
+        // Close the link, so that the leader resends the message on the next one.
         broker_log::debug!(partition = %hosted.id, %error, "cannot store records from the leader");
         return host.break_link(*route);
     }
@@ -130,7 +135,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
     if hosted.log.writable(&batches).is_err() {
         // Only the reserve is left. The link stays up for internal topics and markers.
         host.replicas().resend_when_writable(*route);
-        // A message that leaves a gap stores nothing. Its reply makes the leader probe, and so stop streaming.
+        // A message that leaves a gap stores nothing. Its reply makes the leader probe, and so stop
+        // streaming.
         let leaves_gap = append.previous_end > hosted.replica.borrow().log().end()
             && append.previous_end != append.log_start_offset;
         if !leaves_gap {
@@ -186,7 +192,8 @@ async fn store<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>, mut arrived:
     carry_out(host, hosted, effects);
 }
 
-/// What [`PlantedBug::TruncateToHighWatermark`](coord::planted::PlantedBug::TruncateToHighWatermark) has a new follower do.
+/// Implements [`PlantedBug::TruncateToHighWatermark`](coord::planted::PlantedBug::TruncateToHighWatermark) on
+/// a new follower.
 async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     if !matches!(hosted.role(), coord::replica::Role::Follower { .. }) {
         return;
@@ -202,8 +209,8 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H:
     }
 }
 
-/// Truncates the log to the last batch that it has below `common_end`. If compaction has removed later ones, the leader sends them
-/// again.
+/// Truncates the log after its last batch below `common_end`. If compaction has removed later common batches,
+/// the leader resends them.
 async fn drop_lost_tail<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -220,7 +227,8 @@ async fn drop_lost_tail<H: Host>(
     Ok(())
 }
 
-/// Has a follower truncate the records beyond its leader's end, which otherwise stay until the leader appends.
+/// Schedules the truncation of a follower's records beyond the leader's log end, which otherwise remain until
+/// the leader appends.
 pub fn drop_stale_tail<H: Host>(host: &Rc<H>, id: &TopicIdPartition) {
     let Some(hosted) = host.replicas().get(id) else { return };
     if hosted.replica.borrow().start_of_stale_tail().is_some() {
@@ -241,7 +249,7 @@ async fn cut_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<Hosted<H::Disk>>) {
     }
 }
 
-/// Cuts the log as the replica has decided, and tells the replica that it is done.
+/// Restarts or truncates the log as the state machine has decided, and reports the completion to it.
 async fn cut_durably<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -263,7 +271,7 @@ async fn cut_durably<H: Host>(
     Ok(())
 }
 
-/// A cut is durable when it returns, and no commit says so.
+/// Reports a completed truncation as synced. It is already durable, and no commit event follows.
 fn cut_done<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -280,8 +288,8 @@ fn cut_done<H: Host>(
     host.witness(hosted, Seen::Cut { restart_at, truncate_to });
 }
 
-/// Repeats a cut until the disk has space for it: what stays of the log has to be in segments first. Also waits for the repair of
-/// corrupt or missing records that the cut needs.
+/// Retries a truncation until there is disk space to flush the remaining log to segments. Also waits for the
+/// repair of corrupt or missing records that the truncation needs.
 pub(super) async fn retry_while_full<H: Host, T>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -315,7 +323,7 @@ pub(super) async fn retry_while_full<H: Host, T>(
     Err(ReadError::Deleted)
 }
 
-/// Appends one batch, however long it takes until there is room, unless the replica is removed.
+/// Appends one batch, waiting for space indefinitely unless the replica is removed.
 async fn append_one<H: Host>(
     host: &Rc<H>,
     hosted: &Hosted<H::Disk>,
@@ -333,7 +341,7 @@ async fn append_one<H: Host>(
                 host.sleep(RETRY_PAUSE).await;
                 host.store().wait_for_room().await;
             }
-            // It comes straight from the leader, so it is tried again here.
+            // There is no client to retry a replicated batch, so retry here.
             AppendError::SegmentNotReady { .. } => host.sleep(RETRY_PAUSE).await,
             AppendError::Deleted => return Err(ReadError::Deleted),
             AppendError::Offline(why) => return Err(ReadError::Offline(why)),
@@ -346,7 +354,8 @@ async fn append_one<H: Host>(
     Err(ReadError::Deleted)
 }
 
-/// The log is not what the replica believes it to be: with a log that is gone nobody asks, one that is offline says so, and all else ends the process.
+/// Removes a replica whose log no longer matches its state machine. A deleted or closing log is ignored, an
+/// offline log is reported, and any other error stops the broker.
 fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
     match error {
         ReadError::Deleted | ReadError::Storage(storage::StorageError::Closing) => {}
@@ -364,7 +373,7 @@ fn give_up<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>, error: ReadError) {
     }
 }
 
-/// False once the replica was removed, even if the shard hosts its partition again.
+/// Returns false once the replica has been removed, even if the shard hosts its partition again.
 pub(super) fn is_current<H: Host>(host: &Rc<H>, hosted: &Hosted<H::Disk>) -> bool {
     host.replicas().get(&hosted.id).is_some_and(|current| std::ptr::eq(&*current, hosted))
 }

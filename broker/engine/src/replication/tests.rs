@@ -1,4 +1,5 @@
-//! A cluster in one thread: real replicas over real stores on simulated disks, real controller decisions; frames are encoded, carried by hand, and lost.
+//! Replication tests on a single-threaded cluster: real replicas, stores and controller decisions on
+//! simulated disks. Tests deliver or drop each encoded frame explicitly.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ const NODES: i32 = 3;
 /// The follower that a test may throttle.
 const THROTTLED: BrokerId = BrokerId(2);
 
-/// What a node asks of the world.
+/// An action that a node has requested from the test harness.
 enum Wish {
     Reply(Route, Vec<PartitionReply>),
     Break(Route),
@@ -70,11 +71,11 @@ struct TestHost {
     roles: RefCell<BTreeMap<TopicIdPartition, Role>>,
     throttled: Cell<Ends<bool>>,
     rates: Cell<Ends<u64>>,
-    /// The test has stopped its disk.
+    /// Set when the test has stopped the disk, so a fatal error is expected.
     may_fail: Cell<bool>,
     append_queue: AppendQueue<TestHost>,
     append_rejections: Rejections,
-    /// A task is polled within `spawn`, as on a shard.
+    /// Whether `spawn` polls the task immediately, as a shard does.
     polls_at_once: Cell<bool>,
 }
 
@@ -138,18 +139,18 @@ impl Host for TestHost {
     }
 
     fn fail(&self, reason: String) {
-        assert!(self.may_fail.get(), "the broker has to stop: {reason}");
+        assert!(self.may_fail.get(), "unexpected fatal error: {reason}");
     }
 }
 
-/// A process.
+/// A running broker process.
 struct Life {
     pool: LocalPool,
     host: Rc<TestHost>,
 }
 
 impl Life {
-    /// Lets it do what there is to do; a slow one gets to nothing.
+    /// Runs all tasks until they stall. Does nothing if `is_slow` is set.
     fn run(&mut self, is_slow: bool) {
         if !is_slow {
             self.pool.run_until_stalled();
@@ -160,7 +161,7 @@ impl Life {
 struct Node {
     id: BrokerId,
     disk: SimDisk,
-    /// `None` while it is down.
+    /// `None` while the node is down.
     life: Option<Life>,
 }
 
@@ -170,13 +171,14 @@ struct Cluster {
     defaults: TopicDefaults,
     topic_id: Uuid,
     now_ms: Rc<Cell<i64>>,
-    /// The number of the link from a leader to a follower; a frame of another one is lost.
+    /// The current link number for each leader and follower. Replies on other links are lost.
     links: BTreeMap<(BrokerId, BrokerId), u64>,
     catch_up_bytes_per_second: u64,
     sizes: FrameSizes,
-    /// Nodes do only a little at a time: disks are slow then, and crashes find things under way.
+    /// Runs tasks one step at a time, which simulates slow disks and lets crashes interrupt operations.
     is_slow: bool,
-    /// While this broker is out of sync, it is told that a reassignment is adding it to a compacted topic.
+    /// While this broker is out of sync, its partition states show a reassignment adding it to a compacted
+    /// topic.
     adding_compacted: Option<BrokerId>,
 }
 
@@ -267,7 +269,7 @@ impl Cluster {
         TopicIdPartition::new(self.topic_id, PartitionId(partition))
     }
 
-    /// Everybody hears of the metadata as it is now.
+    /// Publishes the current metadata to all nodes.
     fn publish(&mut self) {
         self.publish_to(0..NODES);
     }
@@ -294,7 +296,7 @@ impl Cluster {
         }
     }
 
-    /// A process begins: it recovers, registers, and takes part.
+    /// Starts a node, which recovers, registers and joins replication.
     fn start(&mut self, at: usize) {
         let node = &self.nodes[at];
         let (id, disk) = (node.id, node.disk.clone());
@@ -361,7 +363,7 @@ impl Cluster {
         self.publish();
     }
 
-    /// The power fails, and the controller notices.
+    /// Simulates a power failure, after which the controller fences the node.
     fn crash(&mut self, at: usize, survival: Survival, seed: u64) {
         let node = &mut self.nodes[at];
         drop(node.life.take());
@@ -379,7 +381,7 @@ impl Cluster {
         }
     }
 
-    /// Carries one frame from a leader's node to a follower's. A frame that gets lost takes the link with it.
+    /// Transfers one frame from a leader to a follower. A lost frame also breaks the link.
     fn carry(&mut self, leader: usize, follower: usize, is_lost: bool) {
         let (from, to) = (self.nodes[leader].id, self.nodes[follower].id);
         let Some(frame) = self.next_frame(leader, follower) else { return };
@@ -393,7 +395,7 @@ impl Cluster {
         }
     }
 
-    /// What a leader's node sends to a follower's.
+    /// Builds the leader's next frame for the follower.
     fn next_frame(&mut self, leader: usize, follower: usize) -> Option<Bytes> {
         let (is_slow, to) = (self.is_slow, self.nodes[follower].id);
         let life = self.nodes[leader].life.as_mut()?;
@@ -412,22 +414,22 @@ impl Cluster {
         self.arrive_over(leader, follower, frame, link);
     }
 
-    /// The same over the link of that number.
+    /// Delivers a frame on the link with the given number.
     fn arrive_over(&mut self, leader: usize, follower: usize, frame: Bytes, link: u64) {
         let (from, is_slow) = (self.nodes[leader].id, self.is_slow);
         let life = self.nodes[follower].life.as_mut().unwrap();
         let route = Route { leader: from, home: 0, link };
         let taken = storing::receive(&life.host, route, decode_appends(frame).unwrap().into());
-        // In this test the follower gives back the room at once: what it has to do is never much.
+        // Credit is returned without waiting, because the follower's backlog stays small in these tests.
         drop(taken);
         match is_slow {
-            // The message is taken, and the disk has not got to it.
+            // The message is accepted but not yet on disk.
             true => drop(life.pool.try_run_one()),
             false => life.pool.run_until_stalled(),
         }
     }
 
-    /// Carries out what nodes wish for; of replies, all or nothing.
+    /// Applies the actions that the nodes have requested. Drops all replies if `loses_replies` is set.
     fn grant(&mut self, loses_replies: bool) {
         let is_slow = self.is_slow;
         for at in 0..self.nodes.len() {
@@ -500,7 +502,7 @@ impl Cluster {
         }
     }
 
-    /// Everything works for a while.
+    /// Restarts crashed nodes and runs the cluster without faults for 1.2 s of simulated time.
     fn settle(&mut self) {
         for at in 0..self.nodes.len() {
             if self.nodes[at].life.is_none() {
@@ -524,7 +526,7 @@ impl Cluster {
         (leader.is_some()).then_some(leader.0 as usize)
     }
 
-    /// All that a node's log holds below its high watermark.
+    /// Returns the bytes of a node's log below its high watermark.
     fn content(&mut self, at: usize, partition: i32) -> Vec<u8> {
         let id = self.id(partition);
         let life = self.nodes[at].life.as_mut().unwrap();
@@ -583,11 +585,12 @@ fn batch(producer_id: i64, sequence: i32, value_bytes: usize) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// An idempotent producer of one partition: up to five batches under way, sent again in order when the leader changes.
+/// An idempotent producer for one partition. Keeps up to five batches in flight, and resends them in order
+/// when the leader changes.
 #[derive(Default)]
 struct Producer {
     acknowledged: i32,
-    /// With the answers that have not come.
+    /// The sequence number and pending response of each batch. `None` if the batch must be sent.
     under_way: Vec<(i32, Option<LocalBoxFuture<'static, CommitOutcome>>)>,
     sent_to: Option<usize>,
     most_acknowledged_at_once: usize,
@@ -618,7 +621,7 @@ impl Producer {
             self.under_way.push((next, None));
         }
         let first_unsent = self.under_way.iter().position(|(_, answer)| answer.is_none());
-        // All behind one that has to be sent again are sent again.
+        // Resending a batch also resends all later ones.
         let again = first_unsent.unwrap_or(self.under_way.len());
         for (sequence, answer) in &mut self.under_way[again..] {
             let bytes = batch(i64::from(partition) + 7, *sequence, value_bytes);
@@ -644,7 +647,7 @@ impl Random {
     }
 }
 
-/// Everything acknowledged is in every log, once and in order, and the logs are the same.
+/// Asserts that all logs are identical and contain every acknowledged batch once, in order.
 fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
     for (partition, producer) in producers.iter().enumerate() {
         let partition = partition as i32;
@@ -657,7 +660,7 @@ fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
         let sequences: Vec<i32> = batches.collect();
         let expected: Vec<i32> = (0..sequences.len() as i32).collect();
         assert_eq!(sequences, expected, "{context}: partition {partition}");
-        assert!(sequences.len() as i32 >= producer.acknowledged, "{context}: partition {partition} has lost");
+        assert!(sequences.len() as i32 >= producer.acknowledged, "{context}: partition {partition} lost acknowledged batches");
         let in_sync = &cluster.image.topic("orders").unwrap().partition(PartitionId(partition)).unwrap();
         assert_eq!(in_sync.in_sync_replicas.len(), NODES as usize, "{context}: partition {partition}");
     }
@@ -690,7 +693,7 @@ fn what_all_have_is_committed_and_everybody_has_it() {
 fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed() {
     let mut cluster = Cluster::new(2, "1");
     cluster.catch_up_bytes_per_second = 100_000;
-    // The rate holds for processes that start from now on.
+    // The rate applies only to processes that start after this point.
     cluster.crash(0, Survival::Everything, 1);
     cluster.settle();
     cluster.crash(2, Survival::Nothing, 1);
@@ -718,7 +721,7 @@ fn a_follower_that_was_away_catches_up_from_segments_at_the_rate_that_is_allowed
     check(&mut cluster, &producers, "after catching up");
     let cold_reads: u64 =
         cluster.nodes[..2].iter().map(|node| node.life.as_ref().unwrap().host.store.stats().cold_reads).sum();
-    assert!(cold_reads > 0, "it was behind what is in memory");
+    assert!(cold_reads > 0, "the follower was served from segments");
 }
 
 #[test]
@@ -749,7 +752,7 @@ fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
     let leader = cluster.nodes[0].life.as_ref().unwrap().host.clone();
     leader.throttled.set(Ends { leader: true, follower: true });
     leader.rates.set(rates(RATE));
-    // By then everybody has looked.
+    // Let the cached rates expire.
     cluster.pass_time(1_000);
     let before = leader.replicas.counters.bytes_out.get();
     cluster.start(2);
@@ -760,10 +763,10 @@ fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
     let mut rounds = 0;
     while !is_in_sync(&cluster) {
         let sent = leader.replicas.counters.bytes_out.get() - before;
-        // What it is asked with where the logs agree, and one read beyond what the time allows for; the other follower's last batches.
+        // The slack covers the probe, one read beyond the rate, and the other follower's last batches.
         let allowed = RATE * rounds * 20 / 1000 + 4 * RATE;
         assert!(sent <= allowed, "{sent} bytes after {rounds} rounds");
-        assert!(rounds < 1000, "it never gets in sync");
+        assert!(rounds < 1000, "the follower never joined the ISR");
         for (from, to) in [(0, 2), (1, 2), (1, 0), (0, 1)] {
             cluster.carry(from, to, false);
         }
@@ -771,7 +774,7 @@ fn catches_up_at_a_rate(rates: fn(u64) -> Ends<u64>) {
         cluster.pass_time(20);
         rounds += 1;
     }
-    assert!(rounds > 75, "22 kB were there after {rounds} rounds of 20 ms");
+    assert!(rounds > 75, "22 kB were replicated in only {rounds} rounds of 20 ms");
 }
 
 #[test]
@@ -788,7 +791,7 @@ fn without_enough_replicas_nothing_is_appended_for_acks_all() {
 fn producers_of_a_deposed_leader_are_told() {
     let mut cluster = Cluster::new(4, "1");
     let waiting = cluster.append(0, 0, &batch(1, 0, 10)).unwrap();
-    // The controller takes node 0 for dead; it hears of that.
+    // The controller fences node 0, which then receives the metadata.
     let epoch = cluster.image.broker(BrokerId(0)).unwrap().broker_epoch;
     let fenced = fence_broker(cluster.view(), BrokerId(0), epoch).unwrap();
     cluster.replay(fenced.records);
@@ -812,7 +815,7 @@ fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_o
     cluster.publish();
     assert_eq!(cluster.leader(0), Some(1));
 
-    // The new leader's message is taken, and before it is on disk comes what the former one has sent.
+    // The former leader's frame arrives after the new leader's message is accepted, but before it is durable.
     let host = cluster.nodes[2].life.as_ref().unwrap().host.clone();
     let batches = || host.replicas.counters.bytes_in.get();
     let before = batches();
@@ -826,7 +829,7 @@ fn what_a_former_leader_still_says_does_not_take_the_replies_away_from_the_new_o
         }
         cluster.nodes[2].life.as_mut().unwrap().pool.try_run_one();
     }
-    assert!(batches() > before, "the batch has come from the new leader");
+    assert!(batches() > before, "the batch arrived from the new leader");
     cluster.arrive(0, 2, late);
     cluster.is_slow = false;
     cluster.settle();
@@ -841,7 +844,7 @@ fn a_replica_that_went_and_is_wanted_again_answers_the_leader_that_had_asked_the
     cluster.settle();
     let moved = relieve_full_brokers(cluster.view(), &full_disk_of_broker_0()).records;
     cluster.replay(moved);
-    // The last node does not know of the new leader when that asks it.
+    // Node 2 receives the new leader's probe before the metadata.
     cluster.publish_to(0..2);
     cluster.carry(1, 2, false);
     cluster.grant(false);
@@ -865,12 +868,12 @@ fn what_comes_late_over_a_link_that_broke_does_not_take_the_replies_away_from_th
     cluster.open_link(BrokerId(0), BrokerId(2));
     cluster.carry(0, 2, false);
     cluster.grant(false);
-    // The follower takes the first link after the second one: then nobody listens there any more.
+    // The follower accepts the first link after the second, when the leader has already abandoned it.
     let taken_late = cluster.links[&(BrokerId(0), BrokerId(2))] + 1;
     cluster.arrive_over(0, 2, late, taken_late);
     cluster.grant(false);
     cluster.append(0, 0, &batch(1, 1, 10)).map(drop).unwrap();
-    // Long enough for one whose replies are lost to fall behind.
+    // Run long enough for a follower whose replies are lost to leave the ISR.
     cluster.settle();
     cluster.settle();
     let in_sync = &cluster.image.topic("orders").unwrap().partitions[0].in_sync_replicas;
@@ -916,12 +919,12 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
                     let survival = [Survival::Nothing, Survival::AnySubset][random.below(2) as usize];
                     let up = cluster.nodes.iter().filter(|node| node.life.is_some()).count();
                     if random.below(3) == 0 {
-                        // The power fails for all of them.
+                        // All nodes lose power.
                         let first = random.below(NODES as u64) as usize;
                         let order = (0..NODES as usize).map(|n| (first + n) % NODES as usize);
                         let running: Vec<usize> =
                             order.filter(|at| cluster.nodes[*at].life.is_some()).collect();
-                        // At the same moment; the controller hears of one after the other.
+                        // They stop simultaneously, but the controller fences them one by one.
                         let lives: Vec<_> = running.iter().map(|at| cluster.nodes[*at].life.take()).collect();
                         drop(lives);
                         for at in running {

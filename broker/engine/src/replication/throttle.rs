@@ -1,8 +1,9 @@
-//! The rates for replicas that an operator has throttled (KIP-73), out of the metadata. Pure.
+//! Computes the rates of throttled replication (KIP-73) from the metadata. Performs no I/O.
 //!
-//! Leaders hold back at both ends: what they send at their own rates, and what followers get at those of the followers, which the metadata knows as well. A
-//! follower that held back by itself would hold up all partitions that share a link. A broker's rate is shared out evenly among those who send: the rate of a
-//! leader among its shards, that of a follower among its leaders first. So it is never exceeded, but not used up either where one of them has less to send.
+//! Leaders enforce both the leader rate and the follower rate, because a follower that throttled itself would
+//! stall all partitions on the link. A broker's rate is split evenly among the senders: a leader rate among
+//! the leader's shards, and a follower rate first among its leaders and then among their shards. The rate is
+//! thus never exceeded, but is underused if a sender has less to send.
 
 use std::collections::BTreeSet;
 
@@ -16,17 +17,17 @@ use coord::metadata::{MetadataImage, TopicImage};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
 
-/// Something of the leader, and of the follower.
+/// One value for each side of a replication throttle.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ends<T> {
-    /// What is sent.
+    /// The sending side.
     pub leader: T,
-    /// What is received.
+    /// The receiving side.
     pub follower: T,
 }
 
-/// What a shard of broker `leader`, which has so many, may send in a second to replicas that are not in sync and whose leader is throttled, and to throttled
-/// ones of `follower` that are not in sync. Bytes; 0 is no limit.
+/// Returns one shard's share of the leader rate of `leader` and of the follower rate of `follower`, in bytes
+/// per second. 0 means unlimited. `shards` is the leader's shard count.
 pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards: usize) -> Ends<u64> {
     let (leader_rate, follower_rate) =
         (rate(image, LEADER_RATE, leader), rate(image, FOLLOWER_RATE, follower));
@@ -68,7 +69,7 @@ pub fn rates(image: &MetadataImage, leader: BrokerId, follower: BrokerId, shards
     }
 }
 
-/// The rate that was set for the broker, or for all.
+/// Returns the broker's configured rate, or else the cluster-wide default.
 pub(crate) fn rate(image: &MetadataImage, config: &str, broker: BrokerId) -> Option<u64> {
     let own = image.resource_configs(ConfigResourceType::Broker, &broker.to_string());
     let set = own
@@ -77,7 +78,7 @@ pub(crate) fn rate(image: &MetadataImage, config: &str, broker: BrokerId) -> Opt
     set?.parse().ok()
 }
 
-/// A part of a rate that is a limit still.
+/// Splits a rate evenly. Returns at least 1, because 0 means unlimited.
 fn share(rate: u64, among: usize) -> u64 {
     (rate / among.max(1) as u64).max(1)
 }
@@ -92,7 +93,8 @@ mod tests {
 
     const SHARDS: usize = 4;
 
-    /// Brokers 1 and 2 lead partitions of which broker 3 lacks something, and 1 leads one that is complete.
+    /// Builds an image in which brokers 1 and 2 lead partitions where broker 3 is out of sync. Broker 1 also
+    /// leads a fully replicated one.
     fn image(leader_replicas: &str, follower_replicas: &str) -> MetadataImage {
         let mut image = MetadataImage::new();
         let partition = |leader: i32, in_sync: &[i32]| {
@@ -156,7 +158,7 @@ mod tests {
             rates(&image, BrokerId(2), BrokerId(3), SHARDS),
             Ends { leader: 120_000, follower: 120_000 }
         );
-        // Nobody sends anything to broker 2.
+        // Broker 2 receives no throttled traffic.
         assert_eq!(rates(&image, BrokerId(1), BrokerId(2), SHARDS).follower, 240_000);
     }
 

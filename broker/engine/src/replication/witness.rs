@@ -1,50 +1,44 @@
-//! What somebody who looks on sees of a replica. In a broker nobody does, and nothing of it is compiled.
+//! Replica events for the simulator's checks. A real broker ignores them, so they are optimized away.
 
 use coord::replica::{Append, AppendOutcome, BatchSpan, Effect, Reply};
 use coord::types::BrokerId;
 use storage::Offset;
 
-/// Something that has happened to a replica, or is about to.
+/// An event that has happened to a replica, or is about to.
 #[derive(Debug)]
 pub enum Seen<'a> {
-    /// The replica has decided something, which is about to be done.
+    /// The state machine produced an effect, which is about to be applied.
     Effect(&'a Effect),
-    /// A follower has answered.
+    /// A follower replied.
     Replied {
-        /// Who.
         from: BrokerId,
-        /// What.
         reply: &'a Reply,
     },
-    /// A leader's message has come. The log is about to become what the outcome says.
+    /// A leader's message arrived. `outcome` is about to be applied to the log.
     Received {
-        /// From whom.
         from: BrokerId,
-        /// The message.
         append: &'a Append,
-        /// Where its batches lie.
+        /// The offset ranges of the message's batches.
         batches: &'a [BatchSpan],
-        /// What the replica makes of it.
         outcome: &'a AppendOutcome,
     },
-    /// The log is about to be cut, without a message that says so.
+    /// The log is about to be truncated without a leader's message.
     CutBegins,
-    /// The log has been cut, durably.
+    /// The log was durably truncated.
     Cut {
-        /// It has dropped everything, and goes on here.
+        /// The new start offset, if the whole log was discarded.
         restart_at: Option<Offset>,
-        /// Its end was cut off here.
+        /// The new end offset, if the tail was truncated.
         truncate_to: Option<Offset>,
     },
-    /// A leader's batch is in the journal's hands.
+    /// A follower submitted a replicated batch to the journal.
     Stored(&'a [u8]),
-    /// A producer's or a coordinator's batch is in the journal's hands.
+    /// A leader submitted a producer's or a coordinator's batch to the journal.
     Appended {
-        /// As it was given.
+        /// The batch as received, before offsets were assigned.
         batch: &'a [u8],
-        /// Offset of its first record.
         base_offset: Offset,
     },
-    /// The log cannot be written to any more: the replica is given up.
+    /// The log is no longer writable, and the replica is being removed.
     OutOfService(&'a str),
 }

@@ -1,7 +1,9 @@
-//! Confirms that the leader of the registry's log has not been replaced, so that a read sees every acknowledged change.
+//! Confirms that the leader of the registry's log has not been replaced, so that a read sees every
+//! acknowledged change.
 //!
-//! The next leader is one of the other replicas, so it is enough that none of them knows a later epoch. A majority is not: the next
-//! leader may commit under a lower `min.insync.replicas`. Unless all of them respond quickly, the metadata quorum is asked.
+//! The next leader is one of the other replicas, so it suffices that none of them has seen a later epoch. A
+//! majority does not suffice, because the next leader may commit under a lower `min.insync.replicas`. Unless
+//! all replicas respond quickly, the check falls back on the metadata quorum.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,14 +32,15 @@ use crate::transactions::peers;
 
 const VERSION: i16 = 4;
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the replicas have before the quorum is asked too.
+/// How long to wait for the replicas before also querying the quorum.
 const QUORUM_DELAY: Duration = Duration::from_millis(10);
 
 /// A lock for each replica, held until it responds, so that requests to a stalled one do not pile up.
 #[derive(Debug, Default)]
 pub(super) struct Probes(RefCell<BTreeMap<BrokerId, Arc<Mutex<()>>>>);
 
-/// True if no leader after `epoch` had committed anything when it was called, and false if too few nodes respond to tell.
+/// Returns true if no leader after `epoch` had committed anything at the time of the call, and false if too
+/// few nodes respond.
 pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch) -> Result<bool, ErrorCode> {
     let image = host.image();
     let partitions = &topic_in(&image)?.partitions;
@@ -56,7 +59,7 @@ pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch
         .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
-/// Succeeds if the replica knows no later epoch.
+/// Succeeds if the replica has seen no later epoch.
 async fn probe<H: SchemaHost>(host: &Rc<H>, replica: BrokerId, epoch: LeaderEpoch) -> Option<()> {
     let lock = Arc::clone(host.schema_leader().probes.0.borrow_mut().entry(replica).or_default());
     let (guard, shard) = (lock.lock_owned().await, Rc::clone(host));
@@ -75,7 +78,7 @@ async fn probe<H: SchemaHost>(host: &Rc<H>, replica: BrokerId, epoch: LeaderEpoc
     detached(&**host, Box::pin(asked)).await
 }
 
-/// Responds to a probe: `FENCED_LEADER_EPOCH` if this node's replica knows a later epoch.
+/// Responds to a probe, with `FENCED_LEADER_EPOCH` if this node's replica has seen a later epoch.
 pub(super) async fn answer<H: SchemaHost>(
     host: &Rc<H>,
     request: &OffsetForLeaderEpochRequest<'_>,
@@ -93,7 +96,8 @@ pub(super) async fn answer<H: SchemaHost>(
     OffsetForLeaderEpochResponse { topics, ..Default::default() }
 }
 
-/// The replica can be ahead of the metadata, and after a restart the log can be ahead of both.
+/// Returns the highest epoch in the metadata, the replica and the log. The replica can be ahead of the
+/// metadata, and after a restart the log can be ahead of both.
 async fn latest_epoch<H: SchemaHost>(host: &Rc<H>) -> Result<LeaderEpoch, ErrorCode> {
     let HeldPartition { id, leader_epoch, owner, .. } =
         partitions::find_held(host, topic_in(&host.image())?, 0)?;

@@ -1,5 +1,6 @@
-//! The log of the schema registry. Shards hold none of the registry's state: each node's HTTP layer replays the log, and appends
-//! by compare-and-set on its end offset. The requests use the links of [transactions](crate::transactions::peers).
+//! The log of the schema registry. Shards hold none of the registry's state: each node's HTTP layer replays
+//! the log, and appends by compare-and-set on its end offset. The requests use the links of
+//! [transactions](crate::transactions::peers).
 
 mod leadership;
 
@@ -30,7 +31,7 @@ use crate::transactions::peers;
 const VERSION: i16 = 0;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 1 << 20;
-/// How long a node that has lost a compare-and-set keeps its place.
+/// How long a node that lost a compare-and-set keeps its position in the writer queue.
 const PLACE_MS: i64 = 100;
 
 /// The result of a request. After an error, its batch may still be committed.
@@ -38,18 +39,18 @@ pub type Outcome = Result<SchemaLogResponse<'static>, ErrorCode>;
 
 /// A shard that can lead the registry's log.
 pub trait SchemaHost: RemoteHost {
-    /// Its state as the leader.
     fn schema_leader(&self) -> &SchemaLeader;
 }
 
-/// What the log's leader keeps between requests.
+/// The state that the log's leader keeps between requests.
 #[derive(Debug, Default)]
 pub struct SchemaLeader {
     writers: Writers,
     probes: leadership::Probes,
 }
 
-/// Lets nodes append in turn. Otherwise the leader's own node, which learns of each commit first, would always win.
+/// Admits nodes to append in FIFO order. Otherwise the leader's own node, which sees each commit first, would
+/// always win.
 #[derive(Debug, Default)]
 struct Writers(RefCell<VecDeque<(i32, MonotonicMs)>>);
 
@@ -107,7 +108,7 @@ pub async fn exchange<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'st
     detached(&**host, sent).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
 }
 
-/// Responds to another node's request about the registry, or about what [`catalog::answer`] knows.
+/// Handles another node's registry request, and passes other requests to [`catalog::handle`].
 pub async fn answer<H: SchemaHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     let version = header.request_api_version;
@@ -126,7 +127,7 @@ pub async fn answer<H: SchemaHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     }
 }
 
-/// A request that outlives its frame.
+/// Copies a request, so that it can outlive its frame.
 pub fn owned(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
     let SchemaLogRequest { topic_id, next_offset, last_epoch, writer, .. } = *request;
     SchemaLogRequest {
@@ -139,7 +140,7 @@ pub fn owned(request: &SchemaLogRequest<'_>) -> SchemaLogRequest<'static> {
     }
 }
 
-/// An outcome as it is sent.
+/// Converts a result to its wire form.
 pub fn response_of(outcome: Outcome) -> SchemaLogResponse<'static> {
     outcome.unwrap_or_else(|code| SchemaLogResponse { error_code: code.0, ..Default::default() })
 }
@@ -164,7 +165,8 @@ fn epoch_before<D: Disk>(log: &PartitionLog<D>, offset: Offset) -> i32 {
     log.epoch_of_record(Offset(offset.0 - 1)).map_or(-1, |epoch| epoch.0)
 }
 
-/// Compares and appends without yielding. The future waits until all that may have been acknowledged is committed, and reads.
+/// Compares and appends without yielding. The returned future waits until all possibly acknowledged records
+/// are committed, and then reads the log.
 fn begin<H: SchemaHost>(
     host: &Rc<H>,
     request: SchemaLogRequest<'static>,
@@ -196,8 +198,8 @@ fn begin<H: SchemaHost>(
         });
     let (host, offsets) = (Rc::clone(host), log.offsets());
     let (tail, end) = match led.tail() {
-        // Only this leader can have acknowledged the records from the high watermark on, and it has not. So a read need not wait
-        // for them, which takes long with too few in-sync replicas.
+        // Only this leader could have acknowledged the records above the high watermark, and it has not. A
+        // read need not wait for them, which could take long with too few in-sync replicas.
         Some(_) if writer.is_none() && log.epoch_of_record(offsets.high_watermark) == Some(leader_epoch) => {
             (None, offsets.high_watermark)
         }
@@ -207,7 +209,8 @@ fn begin<H: SchemaHost>(
     let lacks_replicas = host.replicas().get(&id).is_some_and(|replica| !replica.has_enough_in_sync());
     Ok(async move {
         if writer.is_none() && tail.is_some() && lacks_replicas {
-            // A node appends only after it has read all earlier batches, so only the last one can be uncommitted.
+            // A node appends only after it has read all earlier batches, so only the last one can be
+            // uncommitted.
             let committed = batch_before(&log, end).await?;
             host.transactions().coordinators.resumed().await;
             let read = read(&log, from, committed).await?;
@@ -225,7 +228,8 @@ fn begin<H: SchemaHost>(
         } else if log.offsets().high_watermark < end {
             host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         }
-        // A restore point cuts this log before the others, which must not get records with a newer id meanwhile.
+        // A restore point cuts this log first. The other logs must not get records with a newer schema id
+        // until they are cut too.
         host.transactions().coordinators.resumed().await;
         if log.offsets().high_watermark < end {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
@@ -243,7 +247,8 @@ fn begin<H: SchemaHost>(
     })
 }
 
-/// A read by a leader that cannot tell where the committed log ends. `NOT_ENOUGH_REPLICAS` says that it has no more to give.
+/// Marks a read as incomplete, for a leader that cannot determine the end of the committed log. Returns
+/// `NOT_ENOUGH_REPLICAS` if the read made no progress.
 fn partial(response: SchemaLogResponse<'static>, from: Offset) -> Outcome {
     match response.starts_over || response.next_offset > from.0 {
         true => Ok(SchemaLogResponse { is_at_end: false, ..response }),
@@ -263,7 +268,7 @@ async fn read<D: Disk>(log: &PartitionLog<D>, from: Offset, end: Offset) -> Outc
     let (mut next, mut batches) = (from.max(log.offsets().log_start_offset), Vec::new());
     if next < end {
         let read = log.read(next, end, READ_BYTES, true).await.map_err(|error| error.code())?;
-        // Without progress, compaction has removed the rest.
+        // A read without progress means that compaction has removed the remaining records.
         (next, batches) =
             (if read.next_offset > next { read.next_offset.min(end) } else { end }, read.slices.concat());
     }

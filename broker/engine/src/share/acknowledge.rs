@@ -1,4 +1,4 @@
-//! Acknowledgements, and the end of a session, on the shard that has the queues.
+//! Applies acknowledgements and closes sessions, on the shard that owns the queues.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,10 +11,11 @@ use storage::TopicIdPartition;
 use super::ShareHost;
 use crate::node::share_sessions::Holder;
 
-/// franz-go abandons its session if a response takes 5 s longer than the request's wait.
+/// franz-go abandons its session if a response arrives 5 s after the request's maximum wait.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Applies acknowledgements at once. The future completes when they are durable; after a timeout they may still take effect.
+/// Applies acknowledgements immediately. The future completes when they are durable. After a timeout, they
+/// may still take effect.
 pub fn apply<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,

@@ -1,7 +1,7 @@
 //! Builds a batch of dead letters from the batches of their source partition.
 //!
-//! A dead letter is an ordinary committed record, so only committed records get one. A record of an aborted transaction gets none, and one
-//! of an open transaction ends the batch.
+//! A dead letter is an ordinary committed record, so it is written only for a committed source record.
+//! Records of aborted transactions are skipped, and a record of an open transaction ends the batch.
 
 use std::ops::Range;
 
@@ -21,9 +21,10 @@ const HEADERS: [&str; 6] = [
     "__dlq.errors.delivery.count",
     "__dlq.errors.message",
 ];
-/// Marks a dead letter that lacks a part of its record, so that it is not mistaken for a tombstone. The value is the cause.
+/// Marks a dead letter that lacks a part of its record, so that it is not mistaken for a tombstone. The value
+/// is the cause.
 const INCOMPLETE: &str = "__dlq.errors.incomplete";
-/// Upper bounds of the bytes around the contents of a record and of a header.
+/// Upper bounds on the encoding overhead of a record and of a header, in bytes.
 const RECORD_OVERHEAD: usize = 24;
 const HEADER_OVERHEAD: usize = 8;
 
@@ -31,7 +32,7 @@ pub(super) struct DeadLetters {
     pub group: String,
     pub topic: String,
     pub partition: i32,
-    /// Offsets and their delivery counts.
+    /// The offset ranges to dead-letter, each with its delivery count and cause.
     pub due: Vec<(Range<i64>, i16, Cause)>,
     /// Retention has deleted the due records below this offset.
     pub read_from: i64,
@@ -44,7 +45,7 @@ pub(super) struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// The batch, and the offset below which it covers all due records.
+    /// Returns the batch, and the offset below which it covers all due records.
     pub fn build(&self, max_bytes: usize) -> Result<(BatchBuilder, i64), BatchError> {
         let (mut builder, end) = (BatchBuilder::new(BatchOptions::default()), self.read.next_offset.0);
         let due = self
@@ -88,7 +89,8 @@ impl DeadLetters {
         Ok((builder, left_out.map_or(end, |(offset, ..)| offset)))
     }
 
-    /// Returns false if the batch is full. A dead letter that is too large by itself loses its key and value, and then its own headers.
+    /// Adds a dead letter, or returns false if the batch is full. If it does not fit even in an empty batch,
+    /// drops its key and value, and then its original headers.
     fn add(
         &self,
         builder: &mut BatchBuilder,

@@ -1,4 +1,5 @@
-//! Copies the records that a queue has given up to the group's dead-letter topic (KIP-1191). A record is archived only when its copy is durable.
+//! Copies a queue's undeliverable records to the group's dead-letter topic (KIP-1191). A record is archived
+//! only once its copy is durable.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -24,7 +25,7 @@ const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
 
-/// The result of an attempt that has not failed.
+/// The result of a successful attempt.
 enum Progress {
     Archived,
     /// The first due record is in a transaction that may still be aborted.
@@ -68,7 +69,8 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     }
 }
 
-/// Writes one batch. If the group no longer names a topic, the operator has given the records up.
+/// Writes one batch. If the operator has unset the group's dead-letter topic, archives the records without a
+/// copy.
 async fn write_some<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Progress, String> {
     let Some((due, config)) =
         queue.look(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
@@ -162,7 +164,7 @@ async fn read_letters<H: ShareHost>(
     })
 }
 
-/// Checks that the client that named the dead-letter topic could copy the records itself.
+/// Checks that the principal that configured the dead-letter topic is authorized to copy the records.
 fn authorize(host: &impl ShareHost, config: &ShareConfig, source: &str, target: &str) -> Result<(), String> {
     let image = host.image();
     let (Some(owner), Some(rules)) = (&config.dead_letter_owner, host.acl_rules()) else { return Ok(()) };
@@ -177,7 +179,8 @@ fn authorize(host: &impl ShareHost, config: &ShareConfig, source: &str, target: 
     }
 }
 
-/// The partition for the dead letters of `source`, and its largest batch. The topic must have opted in.
+/// Returns the partition for the dead letters of `source`, and its maximum batch size. The topic must have
+/// opted in.
 fn find_target(
     host: &impl ShareHost,
     name: &str,

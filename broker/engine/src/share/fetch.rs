@@ -1,4 +1,5 @@
-//! One shard's part of a ShareFetch. It reads first, and then locks what is still available. The stored batches are sent without a copy.
+//! One shard's part of a ShareFetch. It reads first, and then locks what is still available. The stored
+//! batches are sent without a copy.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -24,14 +25,15 @@ use crate::data::partitions::LedPartition;
 use crate::data::read::BUDGET_WAIT;
 use crate::node::share_sessions::Holder;
 
-/// Reads of one partition in one pass: redeliveries may be scattered, and skipped records endless.
+/// The maximum number of reads per partition and pass. Redeliveries may be scattered, and the number of
+/// skipped records is unbounded.
 const READS_MAX: usize = 64;
-/// A wait for `min_bytes` notices released records after this time.
+/// How often a fetch that waits for `min_bytes` polls for released records.
 const MIN_BYTES_CHECK: Duration = Duration::from_millis(100);
-/// How long a partition whose records are in the bucket may delay the others of a fetch.
+/// How long a download from tiered storage may delay the other partitions of a fetch.
 const DOWNLOAD_WAIT: Duration = Duration::from_millis(100);
 
-/// What a fetch got from one partition.
+/// The records that a fetch acquired from one partition.
 #[derive(Debug, Default)]
 pub struct Delivery {
     /// The locked records.
@@ -42,7 +44,7 @@ pub struct Delivery {
     pub token: i64,
 }
 
-/// A fetch on its way from shard to shard.
+/// The state of a fetch, which is passed from shard to shard.
 #[derive(Debug)]
 pub struct ShareFetch {
     holder: Arc<Holder>,
@@ -50,7 +52,7 @@ pub struct ShareFetch {
     bytes_left: usize,
     /// The partitions with records or an error.
     pub results: Vec<(TopicIdPartition, Result<Delivery, ErrorCode>)>,
-    /// To be held until the records are sent.
+    /// The memory permits, which must be held until the records are sent.
     pub memory: Few<Permit>,
 }
 
@@ -81,7 +83,7 @@ impl ShareFetch {
         ShareFetch { holder, demand, bytes_left: max_bytes, results: Vec::new(), memory: Few::new() }
     }
 
-    /// Whether it has reached a limit.
+    /// Returns whether the fetch has reached a limit or its session is closed.
     pub fn is_full(&self) -> bool {
         self.demand.records <= 0 || self.bytes_left == 0 || self.holder.is_closed()
     }
@@ -121,7 +123,7 @@ impl ShareFetch {
             let Some(run) = queue.wanted(from).filter(|_| !self.is_full()) else { break };
             let read = match self.read(host, queue, run).await {
                 Ok(Some(read)) if queue.refresh(host) && queue.admits(&self.holder) => read,
-                // Retention was faster. The change below skips what it has deleted.
+                // Retention may have deleted the records. The update below skips them.
                 Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => break,
                 Err(error) => return Err(error.code()),
             };
@@ -135,7 +137,8 @@ impl ShareFetch {
         Ok(())
     }
 
-    /// Reads the whole batches within `run`, or else the one that it begins in. `None` if the shard lacks the memory, or the response the room.
+    /// Reads the whole batches within `run`, or else the batch that contains its start. Returns `None` if a
+    /// download is pending, memory is short or the response is full.
     async fn read<H: ShareHost>(
         &self,
         host: &H,
@@ -216,13 +219,15 @@ impl ShareFetch {
     }
 }
 
-/// Loads a partition that a session has added. That resolves `latest`, even if no fetch has room for its records yet.
+/// Loads a partition that a session has added. This resolves `latest` even if no fetch has capacity for its
+/// records yet.
 pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LedPartition) {
     // A fetch reports the error.
     let _ = attach(host, holder, led);
 }
 
-/// Returns when another pass over this shard's partitions may yield records, with at least `min_bytes`, or an error.
+/// Waits until another pass over this shard's partitions may yield at least `min_bytes` of records, or an
+/// error.
 pub async fn wait<H: ShareHost>(
     host: Rc<H>,
     holder: Arc<Holder>,

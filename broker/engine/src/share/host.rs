@@ -1,4 +1,4 @@
-//! What share partitions need from their shard.
+//! The interface between share partitions and their shard.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use super::Queues;
 use crate::metadata::MetadataHost;
 use crate::transactions::TransactionHost;
 
-/// A shard that serves share groups. It reaches other shards and nodes as transactions do.
+/// A shard that serves share groups. Uses the same routes to other shards and nodes as transactions.
 pub trait ShareHost: TransactionHost + MetadataHost {
-    /// Its loaded share partitions.
+    /// Returns the shard's loaded share partitions.
     fn queues(&self) -> &Queues<Self::Disk>;
 
     /// The memory for records that are being sent.
@@ -22,9 +22,10 @@ pub trait ShareHost: TransactionHost + MetadataHost {
     fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static)
     -> impl Future<Output = R>;
 
-    /// The authorizer's rules; none if ACLs are not enforced.
+    /// Returns the authorizer's rules, or `None` if ACLs are not enforced.
     fn acl_rules(&self) -> Option<Arc<Rules>>;
 
-    /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if they say so.
+    /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if
+    /// auto-creation is enabled.
     fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> impl Future<Output = Result<(), String>>;
 }

@@ -1,10 +1,12 @@
-//! Share partitions on their leaders: the shell around [`coord::share`]. A loaded share partition is called a queue.
+//! Share partitions on their leaders: the shell around [`coord::share`]. A loaded share partition is called a
+//! queue.
 //!
-//! - [`fetch`]: acquiring records, and waiting for them; [`acknowledge`]: acknowledgements, and the end of a session;
-//! - `queues`: those of one shard, and their metrics; `queue`: one of them; `tasks`: its load, timers and state writes;
+//! - [`fetch`]: acquires records and waits for them; [`acknowledge`]: acknowledgements and session close;
+//! - `queues`: a shard's queues and their metrics; `queue`: one queue; `tasks`: its loading, timers and state
+//!   writes;
 //! - `dead_letters`: copies records to the dead-letter topic; `dead_letter_batch`: their format;
 //! - [`peers`]: requests to the group's coordinator and to the leader of the dead-letter partition;
-//! - `host`: what they need from a shard.
+//! - `host`: the interface to the shard.
 
 pub mod acknowledge;
 mod dead_letter_batch;

@@ -1,4 +1,5 @@
-//! What a queue asks of other shards and nodes. The requests use the links of [transactions](crate::transactions::peers).
+//! A queue's requests to other shards and nodes. They use the links of
+//! [transactions](crate::transactions::peers).
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -26,7 +27,7 @@ use crate::data::append::{AppendRules, PartitionAppend, append_all};
 use crate::data::partitions::{self, TopicName};
 use crate::transactions::peers::{self, respond};
 
-/// After this time a request is repeated, at the node that the metadata names by then.
+/// The request timeout. A retry looks up the leader in the metadata again.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<BrokerId> {
@@ -34,7 +35,8 @@ pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<B
         .filter(|leader| leader.is_some())
 }
 
-/// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the link.
+/// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the
+/// link.
 pub(crate) async fn detached<R: 'static>(
     host: &impl ShareHost,
     request: impl Future<Output = Option<R>> + 'static,
@@ -44,7 +46,7 @@ pub(crate) async fn detached<R: 'static>(
     host.timeout(TIMEOUT, receiver).await?.ok()?
 }
 
-/// Loads or writes a share partition's state. A success is durable.
+/// Loads or writes a share partition's state. On success, the state is durable.
 pub(super) async fn ask_coordinator<H: ShareHost>(
     host: &Rc<H>,
     group: &Arc<str>,
@@ -95,7 +97,7 @@ async fn coordinate<H: ShareHost>(
     };
     match host.call(home.owner, move |host| ask::submit(host, home.partition, None, decision)).await? {
         GroupReply::ShareState(reply) => reply,
-        other => unreachable!("{other:?} is no reply to a state request"),
+        other => unreachable!("{other:?} is not a reply to a state request"),
     }
 }
 
@@ -144,7 +146,7 @@ async fn append_here<H: ShareHost>(
     results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
 }
 
-/// Responds to another node's request about share groups or transactions.
+/// Handles another node's request for share groups or transactions.
 pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     let version = header.request_api_version;
@@ -191,7 +193,7 @@ pub async fn answer<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
 
 fn encode(state: &ShareState) -> Cow<'static, [u8]> {
     let mut encoder = Encoder::new();
-    state.to_value().encode(&mut encoder, 0).expect("it has only numbers");
+    state.to_value().encode(&mut encoder, 0).expect("the state contains only integers");
     Vec::from(encoder.finish_contiguous()).into()
 }
 

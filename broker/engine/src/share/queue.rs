@@ -1,4 +1,4 @@
-//! One share partition on its leader's shard, and who waits for it.
+//! One share partition on its leader's shard, with its waiting fetches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,34 +23,36 @@ const QUEUE_BYTES: usize = 8 << 10;
 const HOLDER_BYTES: usize = 96;
 /// The limit on unfinished records while the shard's queues exceed their memory.
 const UNFINISHED_WHEN_FULL: i64 = 100;
-/// Fetches are woken one at a time. If one does not come for the records within this time, the next is woken.
+/// Fetches are woken one at a time. If the woken fetch does not acquire records within this time, the next is
+/// woken.
 const HANDOFF_MS: i64 = 5;
 
 pub(super) struct Queue<D: Disk> {
     pub group: Arc<str>,
     pub log: PartitionLog<D>,
     pub leader_epoch: LeaderEpoch,
-    /// `None` while it loads, and once it is closed.
+    /// `None` while the queue is loading, and after it is closed.
     pub core: RefCell<Option<SharePartition>>,
-    /// What fetches are told while it cannot be loaded.
+    /// The error returned to fetches if the queue cannot be loaded.
     pub load_error: Cell<Option<ErrorCode>>,
-    /// Of the loaded state.
+    /// The fencing token of the loaded state.
     pub token: Cell<i64>,
     pub is_closed: Cell<bool>,
     /// Nothing is delivered while acknowledgements cannot be stored.
     pub is_write_failing: Cell<bool>,
-    /// The last read found nothing below the end of the log. Cleared when the timer task next runs.
+    /// Whether the last read found nothing below the end of the log. Cleared when the timer task next runs.
     pub is_dry: Cell<bool>,
-    /// For each session, its [assignment](Holder::assignment) and the write that proves that no reset preceded that.
+    /// For each session, its [assignment](Holder::assignment) and the write that proves that no reset
+    /// preceded the assignment.
     holders: RefCell<BTreeMap<HolderId, (usize, u64)>>,
     waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
-    /// Until when the fetch that was woken last is expected.
+    /// The deadline for the last woken fetch to acquire records.
     pub handoff_until: Cell<Option<MonotonicMs>>,
-    /// Held by the fetch that reads.
+    /// Serializes the reads of fetches.
     pub reading: tokio::sync::Mutex<()>,
-    /// The last durable write. It outlives `core`, for the acknowledgements that wait.
+    /// The last durable write. Outlives `core` for the sake of pending acknowledgements.
     pub confirmed_write: Cell<u64>,
-    /// A write has ended, or the queue is closed.
+    /// Notified when a write succeeds or the queue is closed.
     pub written: Notify,
     pub write_wanted: WakeSignal,
     pub timer: Rc<WakeSignal>,
@@ -91,7 +93,8 @@ impl<D: Disk> Queue<D> {
         self.core.borrow().as_ref().map(look)
     }
 
-    /// Changes the state, and wakes whatever can proceed as a result.
+    /// Updates the state, and wakes the tasks and fetches that can then proceed. Returns `None` if no state
+    /// is loaded.
     pub fn change<R>(
         &self,
         host: &impl ShareHost,
@@ -164,13 +167,13 @@ impl<D: Disk> Queue<D> {
         waiters.push_back(Rc::downgrade(signal));
     }
 
-    /// The end of what the group may read.
+    /// Returns the end offset that the group's isolation level allows it to read.
     pub fn readable_end(&self, config: &ShareConfig) -> i64 {
         let offsets = self.log.offsets();
         if config.is_read_committed { offsets.last_stable_offset.0 } else { offsets.high_watermark.0 }
     }
 
-    /// The first run at or above `from` that can be acquired now.
+    /// Returns the first range at or above `from` that can be acquired now.
     pub fn wanted(&self, from: i64) -> Option<Range<i64>> {
         let run = self.look(|core| core.wanted(from..self.readable_end(core.config())))?;
         run.filter(|_| !self.is_write_failing.get() && !self.is_dry.get())
@@ -232,7 +235,7 @@ impl<D: Disk> Queue<D> {
         !self.is_closed.get()
     }
 
-    /// Unloads it. The next fetch loads the stored state again.
+    /// Unloads the queue. The next fetch reloads the stored state.
     pub fn close(&self, host: &impl ShareHost) {
         if self.is_closed.replace(true) {
             return;

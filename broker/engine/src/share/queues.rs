@@ -18,9 +18,9 @@ use crate::data::partitions::LedPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
-/// Queues may take this fraction of a shard's memory.
+/// Queues may use 1/N of a shard's memory.
 const MEMORY_FRACTION: u64 = 16;
-/// The same for dead letters in flight.
+/// Dead letters in flight may use 1/N of a shard's memory.
 const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
 type OfGroup<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
@@ -30,7 +30,7 @@ pub struct Queues<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, OfGroup<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
-    /// Apart from the budget of requests, so that a slow dead-letter topic does not stall other clients.
+    /// Separate from the request budget, so that a slow dead-letter topic does not stall other clients.
     pub(super) dead_letter_budget: Budget,
     pub(super) events: [Counter; Event::NAMES.len()],
     pub(super) dead_letters: Counter,
@@ -39,7 +39,6 @@ pub struct Queues<D: Disk> {
 }
 
 impl<D: Disk> Queues<D> {
-    /// None so far.
     pub fn new(shard_memory_bytes: u64) -> Self {
         Queues {
             groups: RefCell::default(),
@@ -53,7 +52,7 @@ impl<D: Disk> Queues<D> {
         }
     }
 
-    /// Their estimated memory, in bytes.
+    /// Returns the estimated memory of all queues.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.get()
     }
@@ -123,7 +122,7 @@ impl<D: Disk> Queues<D> {
     }
 }
 
-/// The queue that a session fetches from. A new one begins to load.
+/// Attaches a session to a partition's queue. Creates the queue and starts loading it if necessary.
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,

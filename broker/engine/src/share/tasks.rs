@@ -1,4 +1,5 @@
-//! The life of a queue: it loads its state, and then runs its timers and stores its changes until it is closed.
+//! The background tasks of a queue. They load its state, then run its timers and persist its changes until it
+//! is closed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         if !queue.refresh(&*host) || !queue.has_holders() {
             return queue.close(&*host);
         }
-        // The Java client throws on a coordinator's errors, so a fetch just waits through them.
+        // The Java client throws on coordinator errors, so fetches keep waiting instead of returning them.
         queue.load_error.set(match loaded {
             Err(ErrorCode::FENCED_LEADER_EPOCH) => Some(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(code @ (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::KAFKA_STORAGE_ERROR)) => {
@@ -72,7 +73,8 @@ fn report_failure<H: ShareHost>(host: &H, queue: &Queue<H::Disk>, code: ErrorCod
     );
 }
 
-/// A new share partition's start offset is stored by the load, so a failover cannot resolve `latest` again and skip records.
+/// Loads the state from the coordinator. This also stores a new share partition's start offset, so a failover
+/// cannot resolve `latest` again and skip records.
 async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<ShareState, ErrorCode> {
     let (log, config) = (&queue.log, queue.config(&**host));
     log.check_readable().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
@@ -106,7 +108,8 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
     Err(ErrorCode::FENCED_LEADER_EPOCH)
 }
 
-/// One write is in flight at a time, and the next one has everything that changed meanwhile.
+/// Persists state changes with one write in flight. Each write contains all changes since the previous one
+/// began.
 async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     while !queue.is_closed.get() {
         let begun = queue.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
@@ -136,7 +139,8 @@ async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     }
 }
 
-/// Also wakes fetches when the log grows. A queue without sessions stays loaded for its retry backoffs and dead letters, if there is memory.
+/// Runs the queue's timers, and wakes fetches when the log grows. Memory permitting, a queue without sessions
+/// stays loaded for its retry backoffs and dead letters.
 async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
     let mut validated_at = host.now_ms();
     while queue.refresh(&*host) {
@@ -156,7 +160,7 @@ async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         if is_unused == Some(true) {
             return queue.close(&*host);
         }
-        // Consumes the signal that the change has just given.
+        // Clear the signal that the update above has raised.
         queue.timer.wait().now_or_never();
         let wait_ms = (queue.timer_at.get() - now).max(1) as u64;
         host.timeout(Duration::from_millis(wait_ms), queue.timer.wait()).await;

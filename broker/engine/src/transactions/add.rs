@@ -1,6 +1,7 @@
-//! Partitions of transactions, as brokers and clients tell their coordinators (AddPartitionsToTxn).
+//! AddPartitionsToTxn, which brokers and clients send to transaction coordinators.
 //!
-//! Source: `KafkaApis.handleAddPartitionsToTxnRequest`, `TransactionCoordinator.handleVerifyPartitionsInTransaction`.
+//! Source: `KafkaApis.handleAddPartitionsToTxnRequest`,
+//! `TransactionCoordinator.handleVerifyPartitionsInTransaction`.
 
 use std::rc::Rc;
 
@@ -18,10 +19,11 @@ use protocol::messages::add_partitions_to_txn::{
 use super::host::TransactionHost;
 use super::request::request;
 
-/// Leaders that add a partition speak version 2 of the transaction protocol for their clients.
+/// A leader adds a partition only on behalf of clients that use version 2 of the transaction protocol.
 const VERSION_OF_LEADERS: i16 = 2;
 
-/// Adds partitions to the transactions of a request of version 4 or later, or looks whether they are there.
+/// Handles a request of version 4 or later: adds partitions to each transaction, or only verifies that they
+/// were added.
 pub async fn add<H: TransactionHost>(
     host: &Rc<H>,
     request: &AddPartitionsToTxnRequest<'_>,
@@ -50,12 +52,12 @@ async fn add_to_one<H: TransactionHost>(
     request(host, &transaction.transactional_id, asked).await.map(drop)
 }
 
-/// Whether a transaction can write to the topic. Of the internal topics only that of the groups' offsets takes part.
+/// Returns whether a transaction may write to the topic. The only internal topic allowed is
+/// `__consumer_offsets`.
 pub fn may_be_in_transaction(topic: &str) -> bool {
     !is_internal(topic) || topic == GROUP_METADATA_TOPIC
 }
 
-/// The partitions that a request names.
 pub fn partitions_of(topics: &[AddPartitionsToTxnTopic<'_>]) -> Partitions {
     let mut partitions = Partitions::new();
     for topic in topics {
@@ -64,7 +66,7 @@ pub fn partitions_of(topics: &[AddPartitionsToTxnTopic<'_>]) -> Partitions {
     partitions
 }
 
-/// A row for each partition that a request names.
+/// Builds a result for each requested partition, with the error that `code` returns for it.
 pub fn results(
     topics: &[AddPartitionsToTxnTopic<'_>],
     code: impl Fn(&str, i32) -> ErrorCode,

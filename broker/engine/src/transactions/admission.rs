@@ -1,14 +1,17 @@
-//! Admission: no batch of a transaction is appended to a partition that the transaction's coordinator does not know of (KIP-890). Else an abort that overtakes the
-//! first batch would leave a transaction that nobody ends.
+//! Admission of transactional batches (KIP-890). A batch is appended only if the coordinator has its
+//! partition in the transaction. Otherwise, an abort that overtakes the first batch would leave a hanging
+//! transaction.
 //!
-//! The first batch of a transaction in a partition waits until the coordinator has said yes, and what comes from the same producer waits behind it, in order. Later
-//! batches need nothing: the log knows the open transaction. A marker that is written meanwhile withdraws the admission. Both are looked at in the job that appends,
-//! because jobs may wait for room.
+//! A transaction's first batch in a partition waits for the coordinator's confirmation, and the producer's
+//! further batches queue behind it in order. Once the transaction is open in the log, batches need no
+//! confirmation. A marker written during the wait revokes the admission. The append job itself checks both
+//! conditions, because it may have waited for journal capacity.
 //!
-//! The coordinator's answer holds only for the transactional id, epoch and protocol version that it was asked about. A waiting batch that differs is asked
-//! about in its turn.
+//! A confirmation is valid only for the transactional id, epoch and protocol version in the request. A queued
+//! batch that differs gets its own request.
 //!
-//! What a request, or several, bring in one turn is asked once for each transaction: one record of the coordinator then tells of all new partitions.
+//! Batches that arrive in the same event loop iteration share one request per transaction, so the coordinator
+//! writes one record for all new partitions.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -34,32 +37,31 @@ use crate::data::append_queue::AppendQueue;
 
 const LOGGER: &str = "broker::transactions::admission";
 
-/// The version of AddPartitionsToTxn that brokers speak.
+/// The AddPartitionsToTxn version used between brokers.
 const VERSION: i16 = 5;
-/// Since this version of the transaction protocol it is the leader that adds a partition to a transaction; before, it asks whether the producer has.
+/// The first transaction protocol version in which the leader adds partitions. In earlier ones, it only
+/// verifies that the producer has added them.
 const LEADER_ADDS_FROM: i16 = 2;
 
-/// Why a batch is not appended.
+/// The reason why a batch was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotAdmitted {
-    /// The coordinator could not be asked, or the transaction ends just now: the batch is to be sent again.
+    /// The coordinator is unavailable, or the transaction is ending. The client should retry.
     Later,
-    /// The partition is in no open transaction of the producer.
+    /// The partition is not part of an open transaction of the producer.
     NotInTransaction,
-    /// The coordinator knows the producer under another epoch or not at all, or the request is invalid or exceeds a limit.
+    /// The producer is unknown to the coordinator or has a different epoch, or the request is invalid or
+    /// exceeds a limit.
     Fenced(ErrorCode),
 }
 
-/// The transaction that a batch belongs to.
+/// The transaction and partition of a batch that needs admission.
 #[derive(Debug, Clone)]
 pub struct Membership {
-    /// Its transactional id.
     pub transactional_id: String,
-    /// Its producer.
     pub producer: Producer,
-    /// The protocol's version that the client speaks.
+    /// The client's transaction protocol version.
     pub version: i16,
-    /// Where the batch goes.
     pub partition: TopicIdPartition,
 }
 
@@ -71,10 +73,10 @@ impl Membership {
 
 type Job<H> = Box<dyn FnOnce(&Rc<H>, Result<(), NotAdmitted>)>;
 
-/// Batches of one shard that wait for their admission, by partition and producer id.
+/// A shard's batches that await admission, by partition and producer id.
 pub struct Admissions<H> {
     waiting: RefCell<HashMap<(TopicIdPartition, i64), Waiting<H>>>,
-    /// Those of this turn, whose coordinators have not been asked.
+    /// The requests of this event loop iteration, not yet sent to their coordinators.
     unasked: RefCell<Vec<Membership>>,
 }
 
@@ -84,7 +86,8 @@ struct Waiting<H> {
 }
 
 impl<H> Waiting<H> {
-    /// What counts of the coordinator's answer when the batches are about to be appended.
+    /// Returns the final verdict at append time: the coordinator's response, unless the admission was
+    /// revoked.
     fn verdict(&self, said: Result<(), NotAdmitted>, planted: Planted) -> Result<(), NotAdmitted> {
         match self.is_withdrawn && !planted.has(PlantedBug::AdmissionNotChecked) {
             true => Err(NotAdmitted::Later),
@@ -100,7 +103,7 @@ impl<H> Default for Admissions<H> {
 }
 
 impl<H> Admissions<H> {
-    /// A marker of the producer is written to the partition: what the coordinator has said before counts no more.
+    /// Revokes a producer's pending admission, because its marker is being written to the partition.
     pub fn withdraw(&self, partition: TopicIdPartition, producer_id: i64) {
         if let Some(waiting) = self.waiting.borrow_mut().get_mut(&(partition, producer_id)) {
             waiting.is_withdrawn = true;
@@ -108,8 +111,8 @@ impl<H> Admissions<H> {
     }
 }
 
-/// Runs `job`, which appends a batch if it is admitted, as soon as that is known and there is room; answers with what it returns. Jobs of one producer for one
-/// partition run in order.
+/// Runs `job` with the admission verdict once it is known and the journal has capacity, and returns the job's
+/// result. Jobs for the same producer and partition run in order.
 pub fn run<H: TransactionHost, R: 'static, F>(
     host: &Rc<H>,
     batch: Membership,
@@ -133,7 +136,7 @@ fn enter<H: TransactionHost>(host: &Rc<H>, batch: Membership, job: Job<H>) {
     if is_open(&**host, &batch) {
         drop(waiting);
         return AppendQueue::run(host, move |host| {
-            // It may have ended while this waited for room.
+            // The transaction may have ended while the job waited for capacity.
             let verdict = if is_open(&**host, &batch) { Ok(()) } else { Err(NotAdmitted::Later) };
             job(host, verdict);
         });
@@ -148,7 +151,7 @@ fn enter<H: TransactionHost>(host: &Rc<H>, batch: Membership, job: Job<H>) {
     }
 }
 
-/// Whether the log has a batch of the transaction already.
+/// Returns whether the transaction is already open in the log.
 fn is_open<H: TransactionHost>(host: &H, batch: &Membership) -> bool {
     let open = host.store().partition(&batch.partition).and_then(|log| {
         let open = log.open_transaction(ProducerId(batch.producer.id))?;
@@ -157,16 +160,16 @@ fn is_open<H: TransactionHost>(host: &H, batch: &Membership) -> bool {
     open == Some(batch.producer.epoch)
 }
 
-/// A transaction: its transactional id, its producer, and the protocol's version that the client speaks.
+/// The transactional id, the producer and the client's transaction protocol version.
 type Transaction = (String, Producer, i16);
 
-/// Has the coordinators say what becomes of all that has come in one turn.
+/// Sends the admission requests of one event loop iteration to their coordinators.
 async fn admit_all<H: TransactionHost>(host: Rc<H>) {
     yield_now().await;
     let mut questions: BTreeMap<_, Vec<TopicIdPartition>> = BTreeMap::new();
     for batch in host.transactions().admissions.unasked.take() {
         let Membership { transactional_id, producer, version, partition } = batch;
-        // Whether a client has added one partition says nothing of the others.
+        // Verify each partition separately, because the client may have added only some.
         let alone = (version < LEADER_ADDS_FROM).then_some(partition);
         let transaction: Transaction = (transactional_id, producer, version);
         questions.entry((transaction, alone)).or_default().push(partition);
@@ -186,7 +189,7 @@ async fn admit<H: TransactionHost>(
         for partition in partitions {
             let waiting = &host.transactions().admissions.waiting;
             let waiting = waiting.borrow_mut().remove(&(partition, producer.id));
-            let waiting = waiting.expect("only this removes it");
+            let waiting = waiting.expect("only this job removes the entry");
             let verdict = waiting.verdict(verdict, host.replicas().planted());
             let mut jobs = waiting.jobs.into_iter().peekable();
             while let Some((_, job)) = jobs.next_if(|(batch, _)| batch.is_in(&transaction)) {
@@ -234,7 +237,7 @@ async fn ask<H: TransactionHost>(
     verdict(code)
 }
 
-/// The answer, which is the same for all partitions of a transaction.
+/// Returns the error code, which is the same for all partitions of a transaction.
 fn code_of(response: AddPartitionsToTxnResponse<'_>) -> ErrorCode {
     let mut topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
     let row = topics.next().and_then(|topic| topic.results_by_partition.first());
@@ -249,7 +252,8 @@ fn verdict(code: ErrorCode) -> Result<(), NotAdmitted> {
         ErrorCode::INVALID_PRODUCER_ID_MAPPING | ErrorCode::INVALID_REQUEST | ErrorCode::POLICY_VIOLATION => {
             Err(NotAdmitted::Fenced(code))
         }
-        // Loading, gone, or markers have been under way for long.
+        // The coordinator is loading or unavailable, or the previous transaction's markers are still in
+        // flight.
         _ => Err(NotAdmitted::Later),
     }
 }
@@ -269,7 +273,7 @@ mod tests {
         admissions.withdraw(partition, 1);
         let verdict = |producer_id| {
             let waiting = admissions.waiting.borrow_mut().remove(&(partition, producer_id));
-            waiting.expect("it waits").verdict(Ok(()), Planted::default())
+            waiting.expect("the admission is pending").verdict(Ok(()), Planted::default())
         };
         assert_eq!((verdict(1), verdict(2)), (Err(NotAdmitted::Later), Ok(())));
     }
@@ -288,7 +292,7 @@ mod tests {
         ] {
             assert_eq!(verdict(code), Err(NotAdmitted::Later));
         }
-        // An answer without a row is none.
+        // An empty response counts as no response.
         assert_eq!(verdict(code_of(AddPartitionsToTxnResponse::default())), Err(NotAdmitted::Later));
     }
 }

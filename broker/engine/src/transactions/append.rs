@@ -1,4 +1,4 @@
-//! Transactional batches of producers, which are appended as others are when they are admitted ([`super::admission`]).
+//! Appends of transactional batches, which take the normal append path after [`super::admission`].
 
 use std::rc::Rc;
 
@@ -16,17 +16,16 @@ use super::host::TransactionHost;
 use crate::data::append::{self, AppendResult, AppendRules, PartitionAppend};
 use crate::rejections::AppendFailure;
 
-/// Who sends transactional batches.
+/// The client of a transactional Produce request.
 #[derive(Debug, Clone)]
 pub struct TransactionalClient {
-    /// The transactional id of the request.
     pub transactional_id: String,
-    /// What the client is told if the partition is in no open transaction: depends on the request's version.
+    /// The error for a partition that is not in an open transaction. Depends on the request version.
     pub not_in_transaction: ErrorCode,
 }
 
-/// Appends all batches of a request with a transactional id; answers when they are durable, in the order of `appends`. What has to keep its order has happened when
-/// this returns.
+/// Appends the batches of a transactional request. The future yields the results in the order of `appends`
+/// once they are durable. The append order is fixed before this function returns.
 pub fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,
@@ -48,7 +47,7 @@ fn append_one<H: TransactionHost>(
     let header = batch.map(|batch| {
         (Producer { id: batch.producer_id(), epoch: batch.producer_epoch() }, batch.base_sequence())
     });
-    // What is damaged is refused as anywhere else.
+    // Corrupt and non-transactional batches take the normal path, which validates them.
     let Some((producer, sequence)) = header else {
         return Either::Left(append::append_all(host, Few::one(append), rules));
     };
@@ -81,7 +80,7 @@ fn append_one<H: TransactionHost>(
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
                 format!("Producer {} sent sequence {sequence}, expected {lowest}.", producer.id),
             ),
-            // The one error after which all clients simply send again.
+            // This is the only error that all clients simply retry.
             Err(NotAdmitted::Later) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
             Err(NotAdmitted::NotInTransaction) => AppendFailure::new(not_in_transaction),
             Err(NotAdmitted::Fenced(code)) => AppendFailure::new(code),
@@ -93,7 +92,7 @@ fn append_one<H: TransactionHost>(
     Either::Right(async move { begun.await.await })
 }
 
-/// Whether the partition's log remembers the producer id, and so checks its sequence numbers.
+/// Returns whether the log has state for the producer id, and so checks its sequence numbers.
 fn is_known<H: TransactionHost>(host: &H, (partition, producer): (TopicIdPartition, Producer)) -> bool {
     host.store()
         .partition(&partition)

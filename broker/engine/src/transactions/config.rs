@@ -1,9 +1,9 @@
-//! The configs of the transaction coordinator out of the broker's settings.
+//! Derives the transaction coordinator's config from the broker's settings.
 
 use broker_config::Config;
 use coord::transaction::{Memory, TransactionConfig};
 
-/// What the coordinators of every shard are told.
+/// Returns the config for the coordinators of all shards.
 pub fn transaction_config(config: &Config) -> TransactionConfig {
     TransactionConfig {
         transaction_max_timeout_ms: config.transaction_max_timeout_ms,
@@ -15,7 +15,8 @@ pub fn transaction_config(config: &Config) -> TransactionConfig {
     }
 }
 
-/// The same with limits: an eighth of the shard's memory for transactional ids, and a sixteenth for the partitions of their transactions.
+/// Like `transaction_config`, with memory limits: 1/8 of the shard's memory for transactional ids, and 1/16
+/// for the partitions of their transactions.
 pub fn transaction_config_within(config: &Config, shard_memory_bytes: u64) -> TransactionConfig {
     let bytes = usize::try_from(shard_memory_bytes).unwrap_or(usize::MAX);
     TransactionConfig {

@@ -1,4 +1,4 @@
-//! What a shard is to transactions.
+//! The interface between transactions and their shard.
 
 use std::rc::Rc;
 
@@ -13,24 +13,26 @@ use protocol::ErrorCode;
 use super::Transactions;
 use crate::coordinators::host::CoordinatorHost;
 
-/// A shard that hosts transaction coordinators, and has logs that their transactions write to. Offsets of transactions are in the logs of group coordinators.
+/// A shard that hosts transaction coordinators and the logs that transactions write to. Those include the
+/// logs of group coordinators, for transactional offsets.
 pub trait TransactionHost:
     CoordinatorHost<TransactionCoordinator> + CoordinatorHost<GroupCoordinator>
 {
-    /// What it has of them.
     fn transactions(&self) -> &Transactions<Self>;
 
-    /// Runs `f` on a shard of this broker and answers with its future's output. It is on its way when this returns.
+    /// Runs `f` on a shard of this broker and returns its future's output. The call is dispatched before this
+    /// function returns.
     fn call<F, Fut, R>(self: &Rc<Self>, shard: ShardId, f: F) -> impl Future<Output = R> + 'static
     where
         F: FnOnce(&Rc<Self>) -> Fut + Send + 'static,
         Fut: Future<Output = R> + 'static,
         R: Send + 'static;
 
-    /// A producer id that nobody has.
+    /// Allocates an unused producer id.
     fn next_producer_id(self: &Rc<Self>) -> impl Future<Output = Result<i64, ErrorCode>>;
 
-    /// Asks another node, where [`answer`](super::peers::answer) does it. Without an answer the node may have carried out the request all the same.
+    /// Sends a request to another node, where [`handle`](super::peers::handle) processes it. After an error,
+    /// the request may still have been executed.
     fn ask_node(
         self: &Rc<Self>,
         node: BrokerId,

@@ -1,7 +1,7 @@
-//! How far groups are behind: the end of each partition that they read, less what they have committed.
+//! Consumer group lag: the end offset of each consumed partition minus the committed offset.
 //!
-//! A coordinator knows what its groups have committed. The ends are those of this broker's replicas where they are in sync, and are asked of the leaders
-//! elsewhere, over the links of transactions ([`crate::transactions::peers`]).
+//! Committed offsets come from the group coordinators. End offsets come from local in-sync replicas, or else
+//! are requested from the leaders over the links of [`crate::transactions::peers`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -26,19 +26,19 @@ use crate::coordinators::host::CoordinatorHost;
 use crate::transactions::host::TransactionHost;
 use crate::transactions::peers;
 
-/// A node that does not answer for so long is not waited for: who asks for metrics waits for ten seconds.
+/// The timeout for requests to other nodes, well below the 10 s timeout of a metrics scrape.
 const PATIENCE: Duration = Duration::from_secs(3);
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const VERSION: i16 = 7;
 
-/// How far groups are behind, by group and topic.
+/// Lags in records, by group and topic.
 pub type Lags = BTreeMap<(String, String), u64>;
 
-/// The ends of partitions, as far as they are known.
+/// An offset for each partition whose lookup succeeded.
 type Ends = HashMap<TopicIdPartition, i64, ahash::RandomState>;
 
-/// The lags of all groups whose coordinators are on this shard. A topic of which no partition's end is known is left out.
+/// Returns the lags of all groups coordinated on this shard. Omits topics without any known end offset.
 pub async fn of_shard<H: TransactionHost>(host: &Rc<H>) -> Lags {
     let committed = committed(host).await;
     let partitions: BTreeSet<TopicIdPartition> =
@@ -53,7 +53,8 @@ pub async fn of_shard<H: TransactionHost>(host: &Rc<H>) -> Lags {
     lags
 }
 
-/// Group and topic, the partition, and the offset. One coordinator after the other, so that the shard's other tasks run in between.
+/// Returns each committed offset with its group, topic and partition. Yields between coordinators, so that
+/// the shard's other tasks can run.
 async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), TopicIdPartition, i64)> {
     let mut all = Vec::new();
     let coordinators = <H as CoordinatorHost<GroupCoordinator>>::coordinators(host);
@@ -87,12 +88,13 @@ async fn committed<H: TransactionHost>(host: &Rc<H>) -> Vec<((String, String), T
     all
 }
 
-/// The high watermarks of partitions anywhere in the cluster.
+/// Returns the high watermarks of partitions anywhere in the cluster.
 pub async fn ends<H: TransactionHost>(host: &Rc<H>, partitions: BTreeSet<TopicIdPartition>) -> Ends {
     bounds(host, partitions, LATEST).await
 }
 
-/// Unfinished records of this shard's share groups that lie below the start of their logs. Only a fetch makes a group skip them.
+/// Counts the unfinished records of this shard's share groups that are below the log start offset. A group
+/// skips them only when it fetches.
 pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> Lags {
     let each_state = |visit: &mut dyn FnMut(&str, TopicIdPartition, &ShareState)| {
         for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {
@@ -117,7 +119,7 @@ pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> Lags {
     deleted
 }
 
-/// The offsets at `timestamp`, which is [`LATEST`] or [`EARLIEST`].
+/// Returns the offsets at `timestamp`, which is [`LATEST`] or [`EARLIEST`].
 async fn bounds<H: TransactionHost>(
     host: &Rc<H>,
     partitions: BTreeSet<TopicIdPartition>,
@@ -143,7 +145,7 @@ async fn bounds<H: TransactionHost>(
     ends
 }
 
-/// The same for this broker's replicas.
+/// Like `list_offsets`, for this broker's replicas.
 async fn bounds_here<H: TransactionHost>(
     host: &Rc<H>,
     partitions: Vec<TopicIdPartition>,
@@ -207,11 +209,11 @@ async fn ask<H: TransactionHost>(
             }
             ends
         });
-    // A node that cannot be reached, or is of an earlier version.
+    // The node may be unreachable or run an older release.
     answer.await.unwrap_or_default()
 }
 
-/// Answers another node's coordinator: the ends of partitions that are led here.
+/// Handles a ListOffsets request from another node's coordinator, for the partitions that this broker leads.
 pub async fn answer<'q, H: TransactionHost>(
     host: &Rc<H>,
     request: &ListOffsetsRequest<'q>,
@@ -249,7 +251,7 @@ pub async fn answer<'q, H: TransactionHost>(
     ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// Adds the `most` largest lags.
+/// Adds the `max_series` largest lags to `samples`.
 pub fn collect(lags: Lags, most: usize, samples: &mut Samples) {
     let left_out = lags.len().saturating_sub(most);
     let mut lags: Vec<_> = lags.into_iter().collect();

@@ -1,7 +1,9 @@
-//! How transactions have ended, from their coordinator to the leaders of their partitions (Kafka's `TransactionMarkerChannelManager`).
+//! Sends transaction markers from a coordinator to partition leaders (Kafka's
+//! `TransactionMarkerChannelManager`).
 //!
-//! Each leader is asked by itself, and again until it has written the marker, or until this broker does not have the coordinator any more: the next one sends all
-//! markers anew. No error ends the attempts. Partitions of deleted topics need no marker, and those that are ahead of the coordinator are reported to it.
+//! Each leader is retried independently, after any error, until it has written the marker or this broker is
+//! no longer the coordinator. The next coordinator resends all markers. Partitions of deleted topics need no
+//! marker, and partitions with a later producer epoch are reported to the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -25,14 +27,14 @@ use crate::coordinators::messages::Sender;
 
 const LOGGER: &str = "broker::transactions::markers";
 
-/// The version of WriteTxnMarkers that says by which version of the protocol a transaction has ended.
+/// The WriteTxnMarkers version that carries the transaction protocol version.
 const VERSION: i16 = 2;
 
-/// Before a leader is asked again: longer with each failure, up to a second.
+/// The initial retry backoff, which doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Brings markers to the leaders of their partitions. That the transactions have ended so must be safe.
+/// Sends markers to the leaders of their partitions. The transactions' outcomes must already be committed.
 pub fn send<H: TransactionHost>(host: &Rc<H>, sender: Sender, markers: Vec<Marker>) {
     for marker in markers {
         send_one(host, sender, marker, FIRST_PAUSE);
@@ -48,7 +50,7 @@ fn send_one<H: TransactionHost>(host: &Rc<H>, sender: Sender, marker: Marker, pa
     }
 }
 
-/// The partitions by their leaders, and those that are gone with their topics.
+/// Groups partitions by leader. Also returns the partitions of deleted topics.
 fn sort<H: TransactionHost>(
     host: &H,
     partitions: &Partitions,
@@ -69,7 +71,7 @@ fn sort<H: TransactionHost>(
     (by_leader, gone)
 }
 
-/// Asks one leader. Partitions that do not have the marker afterwards are sorted anew after a pause.
+/// Sends a marker to one leader. Retries the failed partitions after `backoff`, at their current leaders.
 async fn deliver<H: TransactionHost>(
     host: Rc<H>,
     sender: Sender,
@@ -106,7 +108,7 @@ async fn deliver<H: TransactionHost>(
     }
 }
 
-/// The partitions that are not among `others`.
+/// Returns the partitions that are not in `others`.
 fn without(partitions: &Partitions, others: &Partitions) -> Partitions {
     let rest = partitions.iter().map(|(topic, indexes)| {
         let others = others.get(topic);
@@ -116,14 +118,16 @@ fn without(partitions: &Partitions, others: &Partitions) -> Partitions {
     rest.filter(|(_, indexes)| !indexes.is_empty()).collect()
 }
 
-/// What a leader has made of a marker.
+/// The outcome of sending a marker to one leader.
 #[derive(Debug, Default, PartialEq)]
 struct Answer {
-    /// The partitions that have it.
+    /// The partitions that have written the marker.
     written: Partitions,
-    /// The partitions that have seen a later epoch of the producer, and have nothing open that the marker would end.
+    /// The partitions that have seen a later producer epoch, and have no open transaction for the marker to
+    /// end.
     superseded: Partitions,
-    /// A later coordinator was there before, or a leader of an earlier release refuses the marker's epoch.
+    /// Set if a later coordinator has fenced this one, or if a leader on an older release rejects the
+    /// marker's epoch.
     fenced: Option<ErrorCode>,
 }
 
@@ -149,7 +153,7 @@ fn request_of(sender: Sender, marker: &Marker) -> WriteTxnMarkersRequest<'_> {
         producer_epoch: marker.producer.epoch,
         transaction_result: marker.is_commit,
         topics: topics.collect(),
-        // Partitions refuse markers of a lower epoch than they have seen.
+        // Partitions reject markers from an older coordinator epoch.
         coordinator_epoch: sender.epoch.0,
         transaction_version: marker.version as i8,
         ..Default::default()
@@ -180,7 +184,7 @@ fn read(response: WriteTxnMarkersResponse<'_>) -> Answer {
     answer
 }
 
-/// Tells the coordinator which partitions are done with the marker, by calling `news`.
+/// Reports the partitions that no longer need the marker to the coordinator, through `callback`.
 fn report<H: TransactionHost>(
     host: &Rc<H>,
     sender: Sender,

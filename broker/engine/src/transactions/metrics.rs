@@ -1,4 +1,4 @@
-//! What the transaction coordinators of one shard count, under names like those that Kafka's metrics have in Prometheus.
+//! The metrics of a shard's transaction coordinators, named after Kafka's metrics in Prometheus.
 
 use broker_runtime::metrics::Samples;
 use coord::transaction::TransactionState;
@@ -9,9 +9,10 @@ use crate::replication::Host;
 const PREFIX: &str = "kafka_server_transaction_coordinator_metrics";
 
 impl<H: Host> Transactions<H> {
-    /// Adds this shard's figures. `missing` coordinators should be on the shard and are not.
+    /// Adds this shard's metrics. `missing` is the number of coordinators that the shard should host but does
+    /// not.
     pub fn collect(&self, missing: usize, samples: &mut Samples) {
-        // All of them, so that a graph shows none where there is none.
+        // Include every state, so that unused ones are reported as 0.
         let mut ids = TransactionState::ALL.map(|state| (state, 0));
         let states = self.coordinators.survey(|coordinator| {
             for state in coordinator.states() {

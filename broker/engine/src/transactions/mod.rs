@@ -1,17 +1,19 @@
-//! Transactions: hosts the coordinators of transactional ids ([`coord::transaction`]), and carries what they and the leaders of partitions say to each other.
+//! Hosts the transaction coordinators ([`coord::transaction`]), and carries their traffic with partition
+//! leaders.
 //!
-//! - `host`: what a shard is to transactions;
-//! - [`config`]: Kafka's `transaction.*` configs out of the broker's settings;
-//! - [`admission`]: no batch of a transaction without a coordinator that knows of it; [`append`]: batches that are admitted;
-//! - [`add`]: partitions of transactions, as brokers and clients tell their coordinators;
-//! - [`offsets`]: offsets that groups commit in transactions;
-//! - [`request`]: a request to the coordinator of a transactional id;
-//! - [`markers`]: how a transaction has ended, from its coordinator to the leaders of its partitions, again and again until all have heard it;
-//! - `write`: the same on the side of the leaders: markers in logs; `stale_marker`: those that a log refuses for their epoch;
-//! - `sequences`: the first sequence number of a producer that a log does not know;
-//! - `lag`: the lag of consumer groups, for which log end offsets are requested over the same links;
-//! - [`peers`]: the requests that nodes make of each other for this;
-//! - `metrics`: what is counted; `unstable`: transactions that do not end.
+//! - `host`: the interface to the shard;
+//! - [`config`]: derives Kafka's `transaction.*` configs from the broker's settings;
+//! - [`admission`]: verifies transactional batches with their coordinator; [`append`]: appends the admitted
+//!   batches;
+//! - [`add`]: AddPartitionsToTxn from brokers and clients;
+//! - [`offsets`]: transactional offset commits;
+//! - [`request`]: requests to the coordinator of a transactional id;
+//! - [`markers`]: sends transaction markers to partition leaders, retrying until all are written;
+//! - `write`: appends markers on the leaders; `stale_marker`: handles markers with a stale producer epoch;
+//! - `sequences`: the first sequence number of a producer that is unknown to a log;
+//! - `lag`: consumer group lag, whose end offsets are requested over the same links;
+//! - [`peers`]: requests between nodes;
+//! - `metrics`: coordinator metrics; `unstable`: metrics for open and hanging transactions.
 
 pub mod add;
 pub mod admission;
@@ -46,11 +48,10 @@ use crate::replication::Host;
 
 const LOGGER: &str = "broker::transactions";
 
-/// The transaction coordinators of one shard, and what waits for others.
+/// The transaction state of one shard: its coordinators and pending admissions.
 pub struct Transactions<H: Host> {
-    /// The coordinators.
     pub coordinators: Coordinators<H, TransactionCoordinator>,
-    /// Batches that wait for their coordinators.
+    /// The batches waiting for verification by their coordinators.
     pub admissions: Admissions<H>,
     lowest_sequences: RefCell<LowestSequences>,
     config: Rc<TransactionConfig>,
@@ -60,7 +61,6 @@ pub struct Transactions<H: Host> {
 }
 
 impl<H: Host> Transactions<H> {
-    /// None so far.
     pub fn new(config: TransactionConfig) -> Self {
         Transactions {
             coordinators: Coordinators::default(),
@@ -78,12 +78,12 @@ impl<H: Host> Transactions<H> {
         used.ids + used.partitions
     }
 
-    /// A coordinator without transactional ids.
+    /// Creates an empty coordinator that shares this shard's config and memory limits.
     pub fn new_coordinator(&self) -> TransactionCoordinator {
         TransactionCoordinator::new(Rc::clone(&self.config), self.memory.clone())
     }
 
-    /// Logs that a coordinator of this shard has refused a request because of a limit, at most once a minute.
+    /// Logs that a coordinator rejected a request because of a limit, at most once a minute.
     fn log_limit(&self, transactional_id: &str, now_ms: MonotonicMs) {
         if self.limit_logged_ms.get().is_some_and(|logged_ms| now_ms - logged_ms < 60_000) {
             return;
@@ -99,7 +99,7 @@ impl<H: Host> Transactions<H> {
     }
 }
 
-/// Says what has been loaded.
+/// Logs a summary of the loaded coordinator partitions.
 pub fn log_loaded<H: CoordinatorHost<TransactionCoordinator>>(
     shard: usize,
     partitions: &[Rc<Partition<H, TransactionCoordinator>>],

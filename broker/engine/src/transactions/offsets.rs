@@ -1,5 +1,5 @@
-//! Offsets that a group commits as a part of a transaction (TxnOffsetCommit): they go to the group's coordinator when the transaction's one knows of its partition, as
-//! any batch of the transaction does.
+//! Transactional offset commits (TxnOffsetCommit). Like any transactional batch, they need admission before
+//! they reach the group coordinator.
 
 use std::rc::Rc;
 
@@ -13,21 +13,20 @@ use super::host::TransactionHost;
 use crate::coordinators::ask;
 use crate::coordinators::host::CoordinatorHost;
 
-/// Whose offsets are committed.
+/// The client of a TxnOffsetCommit request.
 #[derive(Debug, Clone)]
 pub struct OffsetsClient {
-    /// The transactional id of the request.
     pub transactional_id: String,
-    /// Its producer.
     pub producer: Producer,
-    /// The version of the transaction protocol that it speaks.
+    /// The client's transaction protocol version.
     pub version: i16,
 }
 
-/// Has the group's coordinator decide, which is that of `partition` on this shard. `refusal` says what the client is told if the offsets are not admitted.
+/// Runs `decision` on the group coordinator of `partition`, on this shard, once the offsets are admitted.
+/// `map_error` converts an admission error to an error code.
 ///
 /// # Errors
-/// What the client is told instead of an answer.
+/// Returns the error code for the client if admission fails or the coordinator is unavailable.
 pub async fn commit<H: TransactionHost>(
     host: Rc<H>,
     partition: i32,

@@ -1,5 +1,5 @@
-//! What nodes ask of each other about transactions: Kafka's requests and responses without their length, over links of their own ([`crate::links::asking`]).
-//! Group coordinators ask here, too, where the partitions end that their groups read.
+//! Transaction requests between nodes: Kafka requests and responses without the length prefix, over dedicated
+//! links ([`crate::links::asking`]). Group coordinators also use them to request end offsets.
 
 use std::rc::Rc;
 
@@ -18,10 +18,10 @@ use crate::links::asking::answer_all;
 use crate::links::asking::{request_frame, response_in};
 use crate::transactions::lag;
 
-/// Asks another node.
+/// Sends a request to another node, and passes the response to `parse`.
 ///
 /// # Errors
-/// There is no answer that can be read. The node may have carried out the request all the same.
+/// Fails if no valid response arrives. The node may still have executed the request.
 pub async fn ask<'a, H: TransactionHost, Q: Request<'a>, R>(
     host: &Rc<H>,
     node: BrokerId,
@@ -35,7 +35,7 @@ pub async fn ask<'a, H: TransactionHost, Q: Request<'a>, R>(
     Ok(read(response))
 }
 
-/// Serves the links of this shard with a function that falls back to [`answer`].
+/// Serves this shard's links with `handler`, which should fall back to [`handle`].
 pub fn serve<H: ClusterHost + 'static, F: Future<Output = Vec<Bytes>> + 'static>(
     host: &Rc<H>,
     answer: fn(Rc<H>, Bytes) -> F,
@@ -48,7 +48,8 @@ pub fn serve<H: ClusterHost + 'static, F: Future<Output = Vec<Bytes>> + 'static>
     });
 }
 
-/// Answers a request of another node. Nothing if there is no answer, which whoever asked takes for one that cannot be read.
+/// Handles another node's request. An invalid request gets an empty response, which the sender fails to
+/// decode.
 pub async fn answer<H: TransactionHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
     let Ok((header, mut body)) = decode_request_header(&frame) else { return Vec::new() };
     let version = header.request_api_version;

@@ -1,4 +1,4 @@
-//! A request to the coordinator of a transactional id.
+//! Requests to the coordinator of a transactional id.
 
 use std::rc::Rc;
 
@@ -17,10 +17,11 @@ use crate::coordinators::ask;
 use crate::coordinators::home::home_of;
 use crate::data::partitions;
 
-/// Has the coordinator decide, which must be on this node; a producer id is fetched if it takes one. Answers with what the producer is from now on; that is safe.
+/// Submits a request to the coordinator, which must be on this node, and allocates a producer id if it needs
+/// one. Returns the producer's id and epoch once they are committed.
 ///
 /// # Errors
-/// What a client is told instead of an answer.
+/// Returns the error code for the client if the coordinator is unavailable or rejects the request.
 pub async fn request<H: TransactionHost>(
     host: &Rc<H>,
     transactional_id: &str,
@@ -29,10 +30,11 @@ pub async fn request<H: TransactionHost>(
     request_as(host, None, transactional_id, request).await
 }
 
-/// As [`request`], for a principal that may use its reserve if transactional ids have reached their memory limit.
+/// Like [`request`], for a principal that may use its reserve if transactional ids have reached their memory
+/// limit.
 ///
 /// # Errors
-/// What a client is told instead of an answer.
+/// Returns the error code for the client if the coordinator is unavailable or rejects the request.
 pub async fn request_as<H: TransactionHost>(
     host: &Rc<H>,
     principal: Option<&Principal>,
@@ -54,7 +56,8 @@ pub async fn request_as<H: TransactionHost>(
                 }
                 output
             };
-            // It answers within about a second, so there is no need to look whether the client is still there.
+            // The coordinator responds within about a second, so there is no need to check for a client
+            // disconnect.
             ask::submit(host, home.partition, None, decision)
         });
         match answer.await? {
@@ -67,14 +70,15 @@ pub async fn request_as<H: TransactionHost>(
     }
 }
 
-/// The metadata of the coordinator's shard can be behind that of whoever asks. A partition that it does not have yet would count as deleted when the
-/// transaction ends, and get no marker.
+/// Returns whether the request adds a partition that is missing from this shard's metadata, which may lag the
+/// sender's. Such a partition would count as deleted when the transaction ends, and get no marker.
 fn adds_unknown_partition(image: &MetadataImage, request: &Request) -> bool {
     let Request::Add { partitions: added, .. } = request else { return false };
     added.iter().any(|(topic, indexes)| indexes.iter().any(|index| !partitions::exists(image, topic, *index)))
 }
 
-/// The broker that has the id's coordinator: the leader of its partition of `__transaction_state`. None if there is none at present.
+/// Returns the coordinator of a transactional id: the leader of its `__transaction_state` partition, if there
+/// is one.
 pub fn coordinator_of<H: TransactionHost>(host: &H, transactional_id: &str) -> Option<BrokerId> {
     let topic = host.transactions().coordinators.topic()?;
     let partition = PartitionId(partition_of_group(transactional_id, topic.partitions));

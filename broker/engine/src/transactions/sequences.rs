@@ -1,7 +1,9 @@
-//! The first sequence number of transactional producers that a log does not know (Kafka's `VerificationStateEntry`).
+//! Tracks the first sequence number of transactional producers that are unknown to a log (Kafka's
+//! `VerificationStateEntry`).
 //!
-//! Before Produce v12 such a producer may start at any sequence number. If its first batch is refused and the next one, already in flight, were appended,
-//! the first could never be retried. So the lowest sequence number that was seen has to be appended first.
+//! Before Produce v12, such a producer may start at any sequence number. If its first batch were rejected and
+//! the next one, already in flight, were appended, the first could never be retried. The lowest sequence
+//! number seen must therefore be appended first.
 
 use std::collections::HashMap;
 
@@ -9,14 +11,15 @@ use coord::transaction::Producer;
 use storage::TopicIdPartition;
 use storage::clock::MonotonicMs;
 
-/// An entry is kept for at least so long after its last use, unless a generation fills up. Longer than the clients' default `delivery.timeout.ms`.
+/// The minimum lifetime of an entry after its last use, unless a generation fills up. Longer than the
+/// clients' default `delivery.timeout.ms`.
 const GENERATION_MS: i64 = 5 * 60_000;
-/// The most entries of a generation.
 const GENERATION_ENTRIES_MAX: usize = 10_000;
 
 type Key = (TopicIdPartition, Producer);
 
-/// The lowest sequence numbers of one shard, in two generations of which the older one is dropped as a whole.
+/// The lowest sequence numbers of one shard. Entries are kept in two generations, and the older generation
+/// expires as a whole.
 #[derive(Debug, Default)]
 pub struct LowestSequences {
     current: HashMap<Key, i32>,
@@ -25,7 +28,7 @@ pub struct LowestSequences {
 }
 
 impl LowestSequences {
-    /// Notes a batch, and returns the sequence number that has to be appended first.
+    /// Records a batch's sequence number, and returns the sequence number that must be appended first.
     pub fn observe(&mut self, key: Key, sequence: i32, now_ms: MonotonicMs) -> i32 {
         let age_ms = now_ms - self.current_since_ms;
         if age_ms >= GENERATION_MS || self.current.len() >= GENERATION_ENTRIES_MAX {
@@ -43,14 +46,14 @@ impl LowestSequences {
         *lowest
     }
 
-    /// The log knows the producer now, and checks its sequence numbers.
+    /// Removes a producer once the log checks its sequence numbers.
     pub fn forget(&mut self, key: Key) {
         self.current.remove(&key);
         self.previous.remove(&key);
     }
 }
 
-/// Sequence numbers wrap from 2^31 - 1 to 0.
+/// Compares sequence numbers, which wrap from 2^31 - 1 to 0.
 fn precedes(a: i32, b: i32) -> bool {
     (1..1 << 30).contains(&(b.wrapping_sub(a) & i32::MAX))
 }

@@ -1,12 +1,13 @@
-//! What a leader does with a coordinator's marker that the log refuses because it knows the producer under a later epoch.
+//! Handles a coordinator's marker that the log rejects because it has seen a later producer epoch.
 //!
-//! Usually the marker is a late duplicate. But a log can be ahead of the coordinator: a client has used an epoch that it was not given, or the coordinator
-//! has lost records. What is open in the log decides:
+//! Usually the marker is a late duplicate. But a log can also be ahead of the coordinator, if a client has
+//! used an epoch that it was not assigned or the coordinator has lost records. The result depends on the
+//! producer's open transaction in the log:
 //!
 //! | open transaction | result |
 //! |---|---|
 //! | began with an epoch that the marker ends | the marker is written with the log's epoch |
-//! | none, and the marker commits | the same: it ends nothing, and confirms that what precedes it is replicated |
+//! | none, and the marker commits | the same: it ends nothing, and confirms that earlier records are replicated |
 //! | began later, or none and the marker aborts | PRODUCER_FENCED: a coordinator that still waits for the marker retires the producer id |
 //!
 //! A late duplicate therefore never ends a later transaction.
@@ -18,10 +19,10 @@ use storage::{OpenTransaction, ProducerId, TopicIdPartition};
 
 use super::host::TransactionHost;
 
-/// How much is read at once in search of a transaction's first batch. Bytes.
+/// The read size when searching for a transaction's first batch.
 const READ_BYTES: usize = 64 << 10;
 
-/// What a log knows of a producer.
+/// A snapshot of a producer's state in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProducerView {
     pub epoch: i16,
@@ -35,7 +36,8 @@ impl ProducerView {
     }
 }
 
-/// Decides about the refused marker of `producer`. It may be written with the epoch of the returned view, as long as that is still what the log knows.
+/// Resolves a rejected marker of `producer`. On success, the marker may be written with the returned view's
+/// epoch, provided that the view is still current.
 ///
 /// # Errors
 /// PRODUCER_FENCED as in the module's table. After any other error the coordinator sends the marker again.
@@ -59,7 +61,8 @@ pub(super) async fn resolve<H: TransactionHost>(
     if may_be_written { Ok(view) } else { Err(ErrorCode::PRODUCER_FENCED) }
 }
 
-/// The epoch of the open transaction's first batch that the log still has; its latest epoch if there is none.
+/// Returns the epoch of the open transaction's first remaining batch, or the transaction's latest epoch if no
+/// batch remains.
 async fn first_epoch<H: TransactionHost>(
     host: &H,
     partition: TopicIdPartition,

@@ -1,4 +1,4 @@
-//! What operators see of transactions that do not end: those of partitions that this broker leads.
+//! Metrics for open and hanging transactions in the partitions that this broker leads.
 
 use broker_runtime::metrics::Samples;
 use storage::WallClockMs;
@@ -7,10 +7,11 @@ use storage::store::UnstablePartition;
 use super::Transactions;
 use crate::replication::Host;
 
-/// A coordinator that does its work has ended a transaction so long after the longest time-out (`ProducerStateManager.LATE_TRANSACTION_BUFFER_MS`).
+/// The grace period after the maximum transaction timeout before a transaction counts as late
+/// (`ProducerStateManager.LATE_TRANSACTION_BUFFER_MS`).
 const LATE_BUFFER_MS: i64 = 5 * 60_000;
 
-/// The figures of one shard.
+/// The open transaction statistics of one shard.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Unstable {
     late: u32,
@@ -32,7 +33,8 @@ impl Unstable {
 }
 
 impl<H: Host> Transactions<H> {
-    /// Adds what keeps readers of committed records back in the partitions that are `led` here.
+    /// Adds metrics for the transactions that hold back the last stable offset of `partitions`, which this
+    /// shard leads.
     pub fn collect_unstable(
         &self,
         shard: &str,

@@ -1,4 +1,4 @@
-//! Markers in the logs of partitions that this broker leads: what their transaction coordinators ask for (WriteTxnMarkers).
+//! WriteTxnMarkers: appends transaction markers to the partitions that this broker leads.
 //!
 //! Source: `KafkaApis.handleWriteTxnMarkersRequest`.
 
@@ -28,7 +28,7 @@ use crate::data::append_queue::AppendQueue;
 use crate::data::led_log::{Appended, Awaited, LedLog};
 use crate::data::partitions::{LedPartition, TopicName, by_owner, find_led, find_topic};
 
-/// How long the other replicas may take before the coordinator is told to come again.
+/// How long to wait for replication before returning a retriable error to the coordinator.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One marker for one partition.
@@ -41,16 +41,16 @@ struct MarkerAppend {
     partition: LedPartition,
 }
 
-/// Who sends markers.
+/// The sender of a WriteTxnMarkers request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// An operator's tool, which is told why a marker is refused.
+    /// An operator's tool. Rejections are returned to it unchanged.
     Client,
-    /// A coordinator of this cluster, whose transaction has to end.
+    /// A coordinator of this cluster. Its transaction must end, so stale markers get special handling.
     Coordinator,
 }
 
-/// Writes the markers of a client, and answers when they are safe.
+/// Writes a client's markers, and responds once they are committed.
 pub async fn write<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
@@ -58,7 +58,8 @@ pub async fn write<H: TransactionHost>(
     write_from(host, request, Source::Client).await
 }
 
-/// Writes the markers of a coordinator, and answers when they are safe. PRODUCER_FENCED says that the partition is ahead of the coordinator.
+/// Writes a coordinator's markers, and responds once they are committed. PRODUCER_FENCED means that the
+/// partition is ahead of the coordinator.
 pub async fn write_for_coordinator<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
@@ -83,17 +84,18 @@ async fn write_from<H: TransactionHost>(
     respond(request, codes)
 }
 
-/// The answer to a request of which nothing is written.
+/// Builds a response that fails every partition with `error`.
 pub fn refused(request: &WriteTxnMarkersRequest<'_>, error: ErrorCode) -> WriteTxnMarkersResponse<'static> {
     let topics = request.markers.iter().flat_map(|marker| &marker.topics);
     let partitions = topics.map(|topic| topic.partition_indexes.len()).sum();
     respond(request, vec![error; partitions])
 }
 
-/// A marker with its place in the request, and the shard that has the log.
+/// The owning shard, and a marker with its position in the request.
 type Routed = (ShardId, (usize, MarkerAppend));
 
-/// For each partition of the request, in its order, the error that it has already; and those that have a log here, with their places.
+/// Returns a preliminary error code for each partition in request order, and the markers for the partitions
+/// that this broker leads.
 fn route<H: TransactionHost>(
     host: &Rc<H>,
     request: &WriteTxnMarkersRequest<'_>,
@@ -106,7 +108,8 @@ fn route<H: TransactionHost>(
             let found = match source {
                 _ if may_be_in_transaction(&topic.name) => find_topic(&image, TopicName::Name(&topic.name)),
                 Source::Client => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
-                // Earlier releases let clients add these topics. They hold no batch of the transaction, so there is nothing to end.
+                // Earlier releases let clients add these topics. They hold no batch of the transaction, so
+                // there is nothing to end.
                 Source::Coordinator => Err(ErrorCode::NONE),
             };
             for index in &topic.partition_indexes {
@@ -136,7 +139,7 @@ impl MarkerAppend {
     }
 }
 
-/// Appends to logs of this shard; answers when that is safe.
+/// Appends markers to this shard's logs. The future completes once they are committed or have failed.
 fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     appends: Vec<MarkerAppend>,
@@ -176,7 +179,7 @@ fn append_all<H: TransactionHost>(
     }
 }
 
-/// Appends a marker that the log has refused for its epoch, if [`stale_marker`] allows it.
+/// Appends a marker that the log rejected for its epoch, if [`stale_marker`] allows it.
 async fn append_stale<H: TransactionHost>(
     host: &Rc<H>,
     append: MarkerAppend,
@@ -206,7 +209,7 @@ fn append_one<H: TransactionHost>(
     host.transactions().admissions.withdraw(id, append.producer_id);
     let batch = end_txn_marker(append.producer_id, append.producer_epoch, append.marker, now_ms.0);
     let limits = ValidationLimits { origin: Origin::Coordinator, ..ValidationLimits::default() };
-    let validated = records::validate(&batch, &limits, now_ms.0).expect("it was built here");
+    let validated = records::validate(&batch, &limits, now_ms.0).expect("a locally built marker is valid");
     let context = AppendContext {
         leader_epoch,
         now_ms,
@@ -228,7 +231,7 @@ fn respond(request: &WriteTxnMarkersRequest<'_>, codes: Vec<ErrorCode>) -> Write
     let markers = request.markers.iter().map(|marker| {
         let topics = marker.topics.iter().map(|topic| {
             let rows = topic.partition_indexes.iter().map(|partition_index| {
-                let code = codes.next().expect("one for each partition");
+                let code = codes.next().expect("each partition has an error code");
                 WritableTxnMarkerPartitionResult {
                     partition_index: *partition_index,
                     error_code: code.code(),

@@ -1,6 +1,7 @@
-//! The memory that one shard's ZooKeeper connections hold: partial requests, requests without a response, and responses not yet sent.
+//! The memory that one shard's ZooKeeper connections hold: partial requests, requests without a response, and
+//! responses not yet sent.
 //!
-//! Above half of the limit, connections stop pipelining. Above the limit, those that hold most are closed.
+//! Above half of the limit, connections stop pipelining. Above the limit, the largest connections are closed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,10 +13,10 @@ use super::front::Front;
 
 const LOGGER: &str = "broker::znodes::buffers";
 
-/// The limit, however little memory there is. Bytes.
+/// The lower bound of the limit, regardless of the configured memory.
 const LIMIT_BYTES_MIN: usize = 64 << 20;
 
-/// See the module.
+/// The memory accounting of a shard's ZooKeeper connections.
 #[derive(Default)]
 pub struct Buffers {
     limit_bytes: Cell<usize>,
@@ -25,7 +26,7 @@ pub struct Buffers {
 }
 
 impl Buffers {
-    /// Sets the limit, if it is above the minimum.
+    /// Sets the limit. Values below `LIMIT_BYTES_MIN` are raised to it.
     pub fn set_limit(&self, bytes: usize) {
         self.limit_bytes.set(bytes);
     }
@@ -52,7 +53,8 @@ impl Buffers {
         self.used_bytes.set(self.used_bytes.get() - former_bytes + bytes);
     }
 
-    /// Closes connections until the rest is within the limit. One connection alone may exceed it, so that a very large response can be sent.
+    /// Closes connections until the total is within the limit. A single connection may exceed it, so that a
+    /// very large response can be sent.
     pub(super) fn enforce(&self) {
         while self.used_bytes.get() > self.limit_bytes() {
             let largest = self

@@ -1,4 +1,5 @@
-//! Connections of clients on the shard that has them, and what they are told: answers come from the tree's shard, and leave here.
+//! The outgoing side of ZooKeeper client connections. Responses arrive from the tree's shard and are queued
+//! on the shard that owns the connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,40 +17,41 @@ use storage::WakeSignal;
 
 use super::buffers::Buffers;
 
-/// Bits of a connection's id that are its number on its shard.
+/// The low bits of a connection id, which number the connection within its shard.
 const NUMBER_BITS: u32 = 48;
 
-/// A client that takes nothing, and is told of changes all the same, is cut off when so much waits for it.
+/// The send backlog at which a connection is closed. Watch events keep accumulating for a client that does
+/// not read.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
-/// Where what a connection is told goes.
+/// The destination of a connection's responses and events.
 pub enum Sink {
-    /// To its socket.
+    /// A socket on this shard.
     Socket(Rc<Front>),
-    /// To another node, which has it.
+    /// A relay to the node that has the socket.
     Relay(Rc<dyn Fn(Delivery)>),
 }
 
-/// What is on its way to a client.
+/// The send queue and flow control state of a client connection.
 pub struct Front {
     id: ConnectionId,
-    /// What the socket is to take.
+    /// The bytes waiting to be written to the socket.
     pub outgoing: RefCell<Outgoing>,
-    /// Nothing comes behind that.
+    /// Whether the connection closes after `outgoing` is sent.
     pub is_ended: Cell<bool>,
-    /// Requests without an answer.
+    /// The number of requests awaiting a response.
     pub unanswered: Cell<usize>,
-    /// Bytes of requests since there was none.
+    /// The request bytes received since `pending_requests` was last 0.
     pub unanswered_bytes: Cell<usize>,
-    /// Bytes of a request that has not arrived completely.
+    /// The bytes of a partially received request.
     pub partial_bytes: Cell<usize>,
-    /// What `buffers` has counted for this connection.
+    /// The bytes charged to `buffers` for this connection.
     held_bytes: Cell<usize>,
     buffers: Rc<Buffers>,
     socket: Rc<RefCell<TcpStream>>,
-    /// There is something to send.
+    /// Signaled when there is data to send.
     pub to_send: WakeSignal,
-    /// Something was answered or sent.
+    /// Signaled when a response arrives or data is sent, so that reading may resume.
     pub room: WakeSignal,
 }
 
@@ -60,7 +62,7 @@ impl Drop for Front {
 }
 
 impl Front {
-    /// A new connection, whose memory counts in `buffers`.
+    /// Creates a connection whose memory is charged to `buffers`.
     pub fn new(id: ConnectionId, socket: Rc<RefCell<TcpStream>>, buffers: &Rc<Buffers>) -> Rc<Front> {
         let front = Rc::new(Front {
             id,
@@ -79,7 +81,7 @@ impl Front {
         front
     }
 
-    /// Adds what the client is told.
+    /// Queues responses and events for the client. Aborts the connection if its backlog is too large.
     pub fn take(&self, delivery: Delivery) {
         if self.outgoing.borrow().bytes() > BACKLOG_BYTES_MAX {
             return self.abort();
@@ -99,12 +101,12 @@ impl Front {
         self.room.wake();
     }
 
-    /// The memory that it holds. Bytes.
+    /// Returns the memory charged to this connection.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.get()
     }
 
-    /// To be called when that has changed. It may close connections, this one included.
+    /// Recomputes the memory charge after a buffer has changed. May close connections, including this one.
     pub fn recount(&self) {
         let bytes = self.outgoing.borrow().bytes() + self.unanswered_bytes.get() + self.partial_bytes.get();
         let former_bytes = self.held_bytes.replace(bytes);
@@ -114,7 +116,7 @@ impl Front {
         }
     }
 
-    /// Closes the connection at once, and drops what was not sent.
+    /// Closes the connection immediately and drops unsent data.
     pub fn abort(&self) {
         socket::end_connection(&*self.socket.borrow());
         self.is_ended.set(true);
@@ -126,50 +128,48 @@ impl Front {
         self.room.wake();
     }
 
-    /// Ends the connection when everything is sent.
+    /// Closes the connection once all queued data is sent.
     pub fn end(&self) {
         self.take(Delivery { is_end: true, ..Delivery::default() });
     }
 }
 
-/// All connections of a shard.
+/// The ZooKeeper connections of a shard.
 #[derive(Default)]
 pub struct Fronts {
     open: RefCell<BTreeMap<ConnectionId, Sink>>,
     next: Cell<u64>,
     by_address: RefCell<BTreeMap<IpAddr, u32>>,
-    /// The memory of the connections.
     pub buffers: Rc<Buffers>,
-    /// Connections that were let in.
     pub accepted: Counter,
-    /// Connections that were not.
+    /// The connections refused because of the per-address limit.
     pub refused: Counter,
 }
 
 impl Fronts {
-    /// An id that no other connection has, on any shard.
+    /// Allocates a connection id that is unique across shards.
     pub fn next_id(&self, shard: ShardId) -> ConnectionId {
         let number = self.next.get();
         self.next.set(number + 1);
         ConnectionId((shard.0 as u64) << NUMBER_BITS | number)
     }
 
-    /// The shard that has a connection.
+    /// Returns the shard that owns a connection.
     pub fn shard_of(connection: ConnectionId) -> ShardId {
         ShardId((connection.0 >> NUMBER_BITS) as usize)
     }
 
-    /// From now on the connection can be told something.
+    /// Registers the sink for a connection's deliveries.
     pub fn open(&self, connection: ConnectionId, sink: Sink) {
         self.open.borrow_mut().insert(connection, sink);
     }
 
-    /// It is gone.
     pub fn close(&self, connection: ConnectionId) {
         self.open.borrow_mut().remove(&connection);
     }
 
-    /// Tells a connection something. One that is gone does not miss it. One of another node is known there alone when it has ended.
+    /// Passes a delivery to a connection's sink, or drops it if the connection is closed. Unregisters a
+    /// relayed connection after its final delivery.
     pub fn tell(&self, connection: ConnectionId, delivery: Delivery) {
         let is_end = delivery.is_end;
         let relay = match self.open.borrow().get(&connection) {
@@ -183,23 +183,21 @@ impl Fronts {
         }
     }
 
-    /// Ends all connections.
+    /// Closes all connections once their queued data is sent.
     pub fn end_all(&self) {
         let open: Vec<ConnectionId> = self.open.borrow().keys().copied().collect();
         open.into_iter().for_each(|id| self.tell(id, Delivery { is_end: true, ..Delivery::default() }));
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.open.borrow().len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.open.borrow().is_empty()
     }
 
-    /// Lets a client in, if its address has not too many connections; 0 is no limit.
+    /// Admits a connection unless its address already has `max` connections. 0 means unlimited.
     pub fn admit(&self, address: IpAddr, max: u32) -> bool {
         let mut by_address = self.by_address.borrow_mut();
         let count = by_address.entry(address).or_default();
@@ -212,7 +210,7 @@ impl Fronts {
         true
     }
 
-    /// A client that was let in has left.
+    /// Releases an admitted connection's share of the per-address limit.
     pub fn left(&self, address: IpAddr) {
         let mut by_address = self.by_address.borrow_mut();
         if let Some(count) = by_address.get_mut(&address) {

@@ -1,4 +1,5 @@
-//! The tree on the shard that has its log: what connections send comes in here, in order, and what they are told leaves when it is safe.
+//! Runs the znode tree on the shard that leads its log. Processes each connection's input in order, and sends
+//! responses once their records are committed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -21,39 +22,38 @@ use crate::coordinators::hosted::{News, Partition, PartitionState};
 use crate::data::append_queue::AppendQueue;
 use crate::data::led_log::NotAcknowledged;
 
-/// The partition of `__znodes` that has the tree.
+/// The partition of `__znodes` that stores the tree.
 pub const PARTITION: i32 = 0;
-/// After so long it is looked whether this broker still has the tree.
+/// How often leadership is rechecked while waiting for a commit.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Who is connected to this shard's tree.
+/// The state of the shard that leads the tree, including the attached connections.
 #[derive(Debug, Default)]
 pub struct Home {
     connected: RefCell<BTreeSet<ConnectionId>>,
-    /// The leader epoch in which they have connected.
+    /// The leader epoch in which the connections were attached.
     epoch: Cell<Option<LeaderEpoch>>,
-    /// Several decisions are made one after the other: what they say leaves together.
+    /// Set during a series of decisions, so that their deliveries are sent together.
     is_in_turn: Cell<bool>,
-    /// A task waits for commits.
+    /// Whether the `await_commits` task is running.
     is_following: Cell<bool>,
 }
 
-/// What comes from a connection.
+/// An input from a client connection.
 #[derive(Debug)]
 pub enum Incoming {
-    /// It is new.
     Connected(SocketAddr, Server),
-    /// Its client has authenticated by SASL or TLS.
+    /// The client authenticated with SASL or TLS.
     Authenticated(Identity),
-    /// Whole frames, each with its length.
+    /// Complete frames, each with its length prefix.
     Frames(Bytes),
-    /// It is gone.
     Gone,
-    /// It wants to know something and no more.
+    /// A four-letter command. The connection closes after the response.
     Word(Word, Addressee),
 }
 
-/// Takes what comes from a connection. One that the tree does not know, because it was here in another leader's time, is ended.
+/// Handles an event from a connection. Closes a connection that is unknown to the tree because it was
+/// attached under another leader.
 pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Incoming) {
     AppendQueue::run(host, move |host| {
         let end = || host.hand_out(connection, Delivery { is_end: true, ..Delivery::default() });
@@ -104,7 +104,8 @@ pub fn take<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, incoming: Inco
     });
 }
 
-/// The log is being read: what comes meanwhile has its turn behind that. Words are for whoever wants to know how it is now.
+/// Queues an event until the log is loaded. Four-letter commands report the current status, so they get an
+/// immediate response.
 fn take_later<H: ZnodeHost>(
     host: &Rc<H>,
     partition: &Rc<Partition<H, ZnodeCoordinator>>,
@@ -137,7 +138,7 @@ fn take_later<H: ZnodeHost>(
     }
 }
 
-/// What the tree has to know before a decision: where its records go, and what the cluster is like.
+/// Passes the log end offset, the disk space status and the cluster metadata to the tree before a decision.
 pub fn inform<H: ZnodeHost>(host: &H, tree: &mut ZnodeCoordinator, controller: i32) -> Output {
     let coordinators = CoordinatorHost::<ZnodeCoordinator>::coordinators(host);
     if let Ok(partition) = coordinators.partition(PARTITION) {
@@ -148,7 +149,7 @@ pub fn inform<H: ZnodeHost>(host: &H, tree: &mut ZnodeCoordinator, controller: i
     tree.metadata_changed(&host.image(), controller)
 }
 
-/// Calls `take` with each frame, without its length.
+/// Calls `visit` with each frame, without its length prefix.
 fn each_frame(mut frames: &[u8], mut take: impl FnMut(&[u8])) {
     while let Some((length, rest)) = frames.split_first_chunk::<LENGTH_BYTES>() {
         let length = u32::from_be_bytes(*length) as usize;
@@ -158,7 +159,8 @@ fn each_frame(mut frames: &[u8], mut take: impl FnMut(&[u8])) {
     }
 }
 
-/// A decision is carried out: its answers count.
+/// Confirms the responses of an applied decision, and flushes them unless a batch of decisions is in
+/// progress.
 pub fn carried_out<H: ZnodeHost>(
     host: &Rc<H>,
     partition: &Partition<H, ZnodeCoordinator>,
@@ -190,9 +192,9 @@ fn hand_out<H: ZnodeHost>(
     }
 }
 
-/// Waits for what the tree has appended to be safe, as long as anybody waits for that.
+/// Reports commits to the tree for as long as responses are waiting for them.
 async fn follow_commits<H: ZnodeHost>(host: Rc<H>, index: i32) {
-    // The tree is in the middle of something.
+    // Yield, because the caller still borrows the tree.
     host.yield_now().await;
     while let Some(partition) = current(&host, index) {
         let end = partition.log.log().offsets().log_end_offset;
@@ -203,7 +205,7 @@ async fn follow_commits<H: ZnodeHost>(host: Rc<H>, index: i32) {
         match safe {
             Ok(()) => {}
             Err(NotAcknowledged::Late | NotAcknowledged::NotEnoughReplicas) => continue,
-            // Connections end with the leadership. It may have begun anew meanwhile.
+            // Losing leadership closes the connections, but this shard may have become the leader again.
             Err(NotAcknowledged::NotLeader)
                 if current(&host, index).is_some_and(|current| !Rc::ptr_eq(&current, &partition)) =>
             {
@@ -230,7 +232,7 @@ fn current<H: ZnodeHost>(host: &Rc<H>, index: i32) -> Option<Rc<Partition<H, Zno
     CoordinatorHost::<ZnodeCoordinator>::coordinators(&**host).partition(index).ok()
 }
 
-/// The leadership may have changed: connections of another epoch end, and their clients come back by themselves.
+/// Closes the connections of an earlier leader epoch. Their clients reconnect automatically.
 pub fn leadership_changed<H: ZnodeHost>(host: &Rc<H>) {
     let home = &host.znodes().home;
     let Some(epoch) = home.epoch.get() else { return };
@@ -243,17 +245,17 @@ pub fn leadership_changed<H: ZnodeHost>(host: &Rc<H>) {
     }
 }
 
-/// The cluster's metadata have changed: whoever watches what the tree shows of them hears of it.
+/// Triggers the watches on the znodes that mirror the cluster metadata.
 pub fn metadata_changed<H: ZnodeHost>(host: &Rc<H>) {
     if !host.znodes().home.connected.borrow().is_empty()
         && let Some(partition) = current(host, PARTITION)
     {
-        // What is new is told before each decision; there is nothing else to decide.
+        // An empty decision suffices, because the metadata is refreshed before each decision.
         tell(host, partition, Box::new(|_, _| Output::default()));
     }
 }
 
-/// The cluster's answer to what a client has asked for. The requests that came behind it go on.
+/// Completes a client's cluster command, and resumes the requests queued behind it.
 pub fn answered<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, outcome: Result<(), ErrorCode>) {
     AppendQueue::run(host, move |host| {
         let Some(partition) = current(host, PARTITION) else { return };

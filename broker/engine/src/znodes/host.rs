@@ -1,4 +1,4 @@
-//! What a shard is to the tree of znodes.
+//! The interface between the znode tree and its shard.
 
 use std::rc::Rc;
 
@@ -8,17 +8,17 @@ use coord::znode::{Asked, ConnectionId, Delivery, ZnodeCoordinator};
 use super::Znodes;
 use crate::coordinators::host::CoordinatorHost;
 
-/// A shard that may have the tree.
+/// A shard that can host the tree.
 pub trait ZnodeHost: CoordinatorHost<ZnodeCoordinator> {
-    /// What it has of it.
     fn znodes(&self) -> &Znodes<Self>;
 
-    /// Gives a client what it is told.
+    /// Sends responses and events to a client.
     fn hand_out(self: &Rc<Self>, connection: ConnectionId, delivery: Delivery);
 
-    /// What there is to say of this server, which is `mode`.
+    /// Returns the server information for a four-letter command.
     fn facts(&self, asked: Addressee) -> Facts;
 
-    /// Has the cluster do what a client has asked for through znodes, and brings the answer back with [`super::home::answered`].
+    /// Executes a cluster command that a client issued through znodes, and reports the result to
+    /// [`super::leader::on_cluster_response`].
     fn ask_cluster(self: &Rc<Self>, connection: ConnectionId, asked: Asked);
 }

@@ -1,4 +1,4 @@
-//! What is counted of ZooKeeper's clients.
+//! The metrics of ZooKeeper connections and the znode tree.
 
 use broker_runtime::metrics::Samples;
 use coord::znode::ZnodeCoordinator;

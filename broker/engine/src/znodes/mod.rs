@@ -1,9 +1,10 @@
 //! Hosts the znode tree ([`coord::znode`]).
 //!
-//! - `host`: what that needs from a shard;
-//! - `home`: the tree on the shard that has its log; responses and events leave once their records are committed;
-//! - `front`: the outgoing side of client connections; `buffers`: their memory;
-//! - `metrics`: what is counted.
+//! - `host`: the interface to the shard;
+//! - `leader`: runs the tree on the shard that leads its log; sends responses and events once their records
+//!   are committed;
+//! - `connection`: the outgoing side of client connections; `buffers`: their memory limit;
+//! - `metrics`: connection and tree metrics.
 //!
 //! Until the first client connects there is neither a topic nor a timer.
 
@@ -27,21 +28,19 @@ use crate::replication::Host;
 use front::Fronts;
 use home::Home;
 
-/// What one shard has of it.
+/// The ZooKeeper state of one shard.
 pub struct Znodes<H: Host> {
-    /// The tree, if this shard has it.
+    /// The tree's coordinator, if this shard leads its log.
     pub coordinators: Coordinators<H, ZnodeCoordinator>,
-    /// Who is connected to the tree.
+    /// The connections attached to this shard's tree, from any shard or node.
     pub home: Home,
-    /// Clients whose connections this shard has.
+    /// The client connections that this shard owns.
     pub fronts: Fronts,
-    /// The settings of the tree.
     pub settings: Rc<ZnodeSettings>,
     sockets: RefCell<(Vec<Accepting>, Option<HeldPort>)>,
 }
 
 impl<H: Host> Znodes<H> {
-    /// Nobody is connected yet.
     pub fn new(settings: ZnodeSettings) -> Self {
         Znodes {
             coordinators: Coordinators::default(),
@@ -52,22 +51,23 @@ impl<H: Host> Znodes<H> {
         }
     }
 
-    /// A socket is listened on, until [`Znodes::stop_listening`].
+    /// Registers a listening socket for [`Znodes::stop_listening`].
     pub fn listening(&self, socket: Accepting) {
         self.sockets.borrow_mut().0.push(socket);
     }
 
-    /// Keeps a port from others as long as the process runs.
+    /// Reserves a port for the lifetime of the process.
     pub fn hold(&self, port: HeldPort) {
         self.sockets.borrow_mut().1 = Some(port);
     }
 
-    /// Lets nobody in any more.
+    /// Stops accepting connections.
     pub fn stop_listening(&self) {
         self.sockets.borrow().0.iter().for_each(Accepting::stop);
     }
 
-    /// A tree without nodes. Passwords of its sessions are made with the secret if it is the first.
+    /// Creates an empty tree. Session passwords are derived from `secret`, unless the log already contains a
+    /// secret.
     pub fn new_coordinator(&self, secret: [u8; 32]) -> ZnodeCoordinator {
         ZnodeCoordinator::new(Rc::clone(&self.settings), secret)
     }

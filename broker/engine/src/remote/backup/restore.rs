@@ -1,4 +1,5 @@
-//! The controller's side of a restore. Once the metadata names the point, whichever node is active completes it.
+//! The controller's side of a cluster restore. Once the restore point is recorded in the metadata, any active
+//! controller can complete the restore.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -20,40 +21,39 @@ use crate::remote::{RemoteHost, catalog};
 
 const LOGGER: &str = "broker::remote";
 
-/// Partitions and other records in one entry of the metadata log.
+/// The target size of a metadata log entry, counted in partitions and other records.
 const ENTRY_ITEMS: usize = 1_000;
 const COMMANDS_AT_ONCE: usize = 64;
 
-/// For so long the indexes of the packs are verified before a restore begins.
+/// The time limit for verifying the pack indexes before a restore begins.
 const INDEX_CHECK_TIME: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// What an operator asks for.
+/// The options of a cluster restore request.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
-    /// The point. If it may be partial, it may also lack whole packs.
+    /// Selects the restore point. Allowing a partial point also allows missing packs.
     pub selector: Selector,
     /// Skips the check that the original cluster has stopped.
     pub is_forced: bool,
     /// Whether this cluster has an authorizer.
     pub enforces_acls: bool,
-    /// The user who runs the restore, and keeps the current password. None for a node or the admin token.
+    /// The user who runs the restore, whose current password is kept. `None` for a node or the admin token.
     pub requester: Option<String>,
-    /// Changes nothing.
+    /// Performs a dry run.
     pub validate_only: bool,
 }
 
-/// What a restore brings back.
+/// A summary of the data that a restore recovers.
 #[derive(Debug, Clone)]
 pub struct RestorePlan {
-    /// The point.
     pub point: ChosenPoint,
-    /// How many topics, other than internal ones.
+    /// The number of topics, excluding internal ones.
     pub topics: usize,
-    /// Those whose records were not uploaded.
+    /// The topics whose records were not uploaded.
     pub uncovered: Vec<String>,
-    /// Those with partitions that a partial point has missed.
+    /// The topics that have partitions missing from a partial point.
     pub partial: Vec<String>,
-    /// Whether a dry run has found all chunks within its time.
+    /// Whether a dry run found all chunks within its time limit.
     pub has_all_chunks: bool,
 }
 
@@ -72,7 +72,8 @@ fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePla
     }
 }
 
-/// Whether clients have stored znodes. A mere session creates the tree too. No round may be in progress.
+/// Returns whether clients have stored znodes. The topic alone proves nothing, because opening a session also
+/// creates it. Must not be called while a round is in progress.
 pub(super) async fn has_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<bool, Failure> {
     if host.image().topic(coord::names::ZNODES_TOPIC).is_none() {
         return Ok(false);
@@ -87,7 +88,7 @@ async fn check_no_znodes<H: RemoteHost>(host: &Rc<H>) -> Result<(), Refusal> {
     }
 }
 
-/// What the brokers report before a round.
+/// Sends `Step::Prepare` to all active brokers and returns their merged report.
 async fn survey<H: RemoteHost>(host: &Rc<H>) -> Result<Report, Failure> {
     let report =
         ask_all(host, &super::steps::active_brokers(&**host), host.random_bits(), Step::Prepare).await;
@@ -144,7 +145,7 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
         );
         return Err(Refusal(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
     }
-    // Its collectors have marked the point's objects for deletion.
+    // This cluster's collectors have marked the point's objects for deletion.
     if host.image().backup().is_some_and(|own| own.id == archive.id) {
         return Err(Refusal::invalid(
             "A cluster cannot restore its own backup. Start the nodes with empty data directories.",
@@ -161,14 +162,14 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
             archive.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
         takeover::check_stopped(&*host, &points::describe(archive, newest).await?, point.interval_ms)?;
     }
-    // A failed attempt may still make its claim. That must not be higher than the claim of a later one.
+    // A failed attempt may still write its claim, which must not exceed the claim of a later attempt.
     let confirm = |image: &MetadataImage| {
         check_restorable(image).map(|()| Decision {
             records: vec![MetadataRecord::NoOp],
             reply: image.cluster_id().as_u128() as u32,
         })
     };
-    // The highest claim is read first, so that an attempt of a deposed controller cannot build on its successor's.
+    // Read the highest claim first, so that a former controller cannot derive its claim from its successor's.
     let lowest = archive.next_owner(id.owner).await?;
     let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
     takeover::describe(&*host, archive, owner, true).await?;
@@ -200,7 +201,8 @@ pub async fn restore<H: RemoteHost>(host: Rc<H>, options: RestoreOptions) -> Res
     Ok(plan(chosen, &point, &image))
 }
 
-/// How far the restore is; busy until it is complete. For the controller's shard.
+/// Returns the progress of the restore, with `is_busy` set until it is complete. Runs on the controller's
+/// shard.
 pub fn progress(host: &impl RemoteHost) -> Result<Report, Refusal> {
     if !host.metadata().is_active() {
         return Err(ControllerError::NotActive.into());
@@ -211,7 +213,7 @@ pub fn progress(host: &impl RemoteHost) -> Result<Report, Refusal> {
     })
 }
 
-/// Goes on with the restore until it is complete, or something fails.
+/// Drives the restore until it completes or fails.
 pub(super) async fn drive<H: RemoteHost>(host: &Rc<H>) {
     if let Err(error) = Box::pin(complete(host)).await {
         broker_log::warn!(%error, "the restore has failed; retrying");
@@ -231,7 +233,7 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
         if let MetadataRecord::Topic { name, configs, .. } = &mut record
             && !coord::names::is_internal(name)
         {
-            // Of two values, the later one counts.
+            // Later entries win, so the topic's own configs override these defaults.
             configs.splice(..0, pinned.iter().cloned());
         }
         items += match &record {
@@ -271,7 +273,8 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The lost cluster's defaults that become configs of its topics, because these brokers would otherwise delete other records.
+/// Returns the original cluster's topic defaults that differ from this cluster's. They are pinned as topic
+/// configs, because the brokers would otherwise delete different records.
 async fn differing_defaults<H: RemoteHost>(
     host: &Rc<H>,
     point: &Point,

@@ -1,7 +1,8 @@
-//! The controller's side of one restore point.
+//! The controller's side of a round, which creates one restore point.
 //!
-//! Transaction coordinators pause, offsets and znodes are cut, then the data. So committed offsets are never ahead of the records, and a
-//! transaction that commits has all of its records. An entry in the metadata log then proves that the same leaders led throughout.
+//! The round pauses the transaction coordinators, cuts the offsets and znode logs, and then cuts the data
+//! logs. Committed offsets are therefore never ahead of the records, and a committing transaction has all of
+//! its records. An entry in the metadata log then proves that no leader changed during the round.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -27,14 +28,14 @@ use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
 
-/// The limit of the pause. It doubles with each attempt.
+/// The initial time limit for pausing the coordinators. Doubles with each attempt.
 const PAUSE_MS: u32 = 100;
-/// After so many failed attempts a partial point is better than none.
+/// The number of failed attempts after which a partial point is accepted.
 pub(super) const ATTEMPTS: u32 = 4;
 /// The batch size for deleting expired points.
 const EXPIRED_POINTS: usize = 4;
 
-/// Writes a point.
+/// Runs one round and writes its restore point.
 pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u32) -> Result<(), Failure> {
     let (remote, owner, first_term) = (host.remote(), backup.owner, term(&**host));
     let archive = remote.archive(backup.id)?;
@@ -61,7 +62,8 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     if !prepared.iter().filter(|report| report.error.is_none()).all(has_same_key) {
         return Err(Failure::Step("the nodes have different keys in restore_point_key_file".to_owned()));
     }
-    // A partial point takes what it misses from the owner's earlier ones. The predecessor's are better than none.
+    // A partial point falls back on the same owner's earlier points. If only a predecessor has a complete
+    // point, that point is preferable to a partial one.
     let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
     let allows_partial = attempt >= ATTEMPTS && has_fallback;
     let (mut cuts, paused) = cut(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS)).await;
@@ -85,7 +87,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     while packed.is_busy {
         packed = ask_all(host, &nodes, token, order.clone()).await;
     }
-    // A cut whose report has timed out may have been made out of order.
+    // A cut whose report timed out may have been made out of order.
     let in_order: BTreeSet<_> = cuts.logs.into_iter().collect();
     packed.logs.retain(|log| in_order.contains(log));
     let saved = Report { error: cuts.error, ..paused }.merge(packed);
@@ -135,7 +137,7 @@ pub(super) async fn run<H: RemoteHost>(host: &Rc<H>, backup: &Backup, attempt: u
     Ok(())
 }
 
-/// A point must not continue a pack that is damaged. If it would, the next round packs all logs anew.
+/// Fails if the point would reference a damaged pack. The next round then repacks all logs.
 async fn check_packs(host: &impl RemoteHost, archive: Archive<'_>, packs: &[PackId]) -> Result<(), Failure> {
     let (sizes, mut result) = (archive.pack_sizes().await?, Ok(()));
     let mut damaged = host.remote().backup.damaged_packs.borrow_mut();
@@ -152,7 +154,8 @@ async fn check_packs(host: &impl RemoteHost, archive: Archive<'_>, packs: &[Pack
     damaged.is_empty().then_some(()).ok_or(Failure::Outdated)
 }
 
-/// The reports of the cuts, and of the coordinators that were paused throughout.
+/// Cuts all logs during a pause. Returns the report of the cuts and the report of the coordinators that
+/// stayed paused throughout.
 async fn cut<H: RemoteHost>(host: &Rc<H>, nodes: &[BrokerId], token: u64, pause_ms: u32) -> (Report, Report) {
     let pausing = ask_all(host, nodes, token, Step::Pause(pause_ms)).await;
     let mut steps = [Step::CutInternal, Step::CutData];
@@ -167,7 +170,8 @@ async fn cut<H: RemoteHost>(host: &Rc<H>, nodes: &[BrokerId], token: u64, pause_
     (cuts, if pausing.error.is_some() { Report { committing: paused.committing, ..pausing } } else { paused })
 }
 
-/// The committed metadata from after this call began.
+/// Commits a metadata entry and returns the resulting image, which includes every change committed before
+/// this call.
 async fn confirm<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, Failure> {
     let tiers_all = host.remote().settings.tiers_all_topics;
     let confirmed = submit(host, move |image, _| {
@@ -175,13 +179,14 @@ async fn confirm<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, Failure> 
         let mut records = if tiers_all { tier_all_topics(image) } else { Vec::new() };
         records.push(MetadataRecord::NoOp);
         let mut reply = image.clone();
-        reply.replay_all(&records).expect("they were decided on this image");
+        reply.replay_all(&records).expect("the records were generated from this image");
         Ok(Decision { records, reply })
     });
     Ok(confirmed.await?)
 }
 
-/// The partitions whose leaders are not in the report, if this attempt may have any.
+/// Returns the partitions whose current leaders are missing from the report. Fails if there are any, unless
+/// `allows_partial` is set.
 fn check_complete(
     image: &MetadataImage,
     report: &Report,
@@ -194,7 +199,7 @@ fn check_complete(
         let is_tiered = topic.is_tiered();
         for (partition, state) in topic.indexed_partitions() {
             let id = TopicIdPartition::new(topic.id, partition);
-            // It would be restored empty anyway.
+            // An untiered partition is restored empty anyway.
             let is_dispensable = !is_tiered && !topic.is_internal() && !state.leader.is_some();
             if is_dispensable || reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered }) {
                 continue;
@@ -232,7 +237,8 @@ fn expired_before_ms(host: &impl RemoteHost) -> i64 {
     proven_now_ms(host).saturating_sub(host.remote().settings.point_retention_ms)
 }
 
-/// `points` were listed before the cluster last found itself to be the current owner.
+/// Deletes expired points and their packs. `points` must have been listed before the cluster's latest
+/// ownership check.
 async fn delete_expired<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
@@ -255,7 +261,8 @@ async fn delete_expired<H: RemoteHost>(
     takeover::expire_predecessors(host, backup, points).await
 }
 
-/// With restore points disabled, the last ones go after their retention. Until then they keep all objects from being deleted.
+/// Deletes the remaining points once they expire, after restore points have been disabled. Until then they
+/// block the deletion of all objects.
 pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Result<(), Failure> {
     let archive = host.remote().archive(backup.id)?;
     let points = archive.points().await?;

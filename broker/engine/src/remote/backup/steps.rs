@@ -1,4 +1,4 @@
-//! Carries a step from the controller to every shard of the brokers, and merges their reports.
+//! Sends backup steps from the controller to every shard of the brokers, and merges their reports.
 
 use std::rc::Rc;
 
@@ -20,13 +20,13 @@ use crate::transactions::peers;
 
 const VERSION: i16 = 0;
 
-/// A step that outlasts its request.
+/// A long-running step that outlives its request.
 pub(super) struct Job {
     token: u64,
     report: Shared<LocalBoxFuture<'static, Report>>,
 }
 
-/// Has one broker take a step.
+/// Executes a step on one broker.
 pub(super) async fn ask<H: RemoteHost>(host: &Rc<H>, node: BrokerId, token: u64, step: &Step) -> Report {
     let mut report = if node == host.broker_id() {
         take_on_all_shards(host, token, step).await
@@ -45,7 +45,7 @@ pub(super) async fn ask<H: RemoteHost>(host: &Rc<H>, node: BrokerId, token: u64,
     report
 }
 
-/// Has some brokers take it at once.
+/// Executes a step on `nodes` concurrently and merges their reports.
 pub(super) async fn ask_all<H: RemoteHost>(
     host: &Rc<H>,
     nodes: &[BrokerId],
@@ -102,7 +102,7 @@ async fn take<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
         Step::Pack(order) => Some(run_job(&host, token, packer::pack(Rc::clone(&host), token, order)).await),
         Step::Fill(offset) => {
             let report = run_job(&host, token, fill::fill(Rc::clone(&host), offset)).await;
-            // The next request tries again.
+            // Clear a failed job so that the next request retries it.
             state.job.borrow_mut().take_if(|job| report.error.is_some() && job.report.peek().is_some());
             let (done_bytes, total_bytes) = state.filled_bytes.get();
             Some(Report { done_bytes, total_bytes, ..report })
@@ -117,7 +117,8 @@ fn is_working(host: &impl RemoteHost) -> bool {
     host.remote().backup.job.borrow().as_ref().is_some_and(|job| job.report.peek().is_none())
 }
 
-/// Starts `work` once for a token, after that of other tokens, and waits a little for its report.
+/// Starts `work` once per token, provided that no other job is running. Waits up to one tick for its report,
+/// and otherwise reports busy.
 async fn run_job<H: RemoteHost>(
     host: &Rc<H>,
     token: u64,
@@ -137,7 +138,7 @@ async fn run_job<H: RemoteHost>(
         .unwrap_or_else(Report::busy)
 }
 
-/// Waits until the shard's metadata has reached an offset.
+/// Waits up to ten ticks for the shard's metadata image to reach `offset`.
 pub(super) async fn reach(host: &impl RemoteHost, offset: i64) -> Result<(), Failure> {
     for _ in 0..100 {
         if host.image().next_offset() >= offset {

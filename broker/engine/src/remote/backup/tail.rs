@@ -1,4 +1,4 @@
-//! Turns the records that a restore point has in its packs into chunks, so that a running cluster can serve them.
+//! Converts the records in a restore point's packs into chunks, so that a running cluster can serve them.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::remote::state::{Failure, new_nonce, take_quota};
 
 const LOGGER: &str = "broker::remote";
 
-/// The part of a saved log that is in no chunk.
+/// The part of a saved log that is stored only in packs.
 pub(in crate::remote) struct Tail<'a> {
     pub backup: u64,
     pub point: &'a Point,
@@ -33,7 +33,7 @@ pub(in crate::remote) struct Uploaded {
     pub entries: Vec<FoundChunk>,
     /// The leader epochs of the first and the last batch from the packs.
     pub epochs: Option<(LeaderEpoch, LeaderEpoch)>,
-    /// Why there are placeholders, in their order.
+    /// The error behind each placeholder, in the order of `entries`.
     pub causes: Vec<RemoteError>,
 }
 
@@ -78,10 +78,11 @@ impl<H: RemoteHost> Chunks<'_, H> {
 }
 
 impl Tail<'_> {
-    /// Uploads the records after the end of `manifest`, as objects of its writer. `last_chunk` is the one that ends there.
+    /// Uploads the records after the end of `manifest`, as objects of the manifest's writer. `last_chunk` is
+    /// the manifest's last chunk.
     ///
-    /// As in a restore, open transactions commit if that was decided, and abort otherwise. Their markers get `marker_epoch`, or the
-    /// epoch of the last record.
+    /// As in a restore, an open transaction is committed if its commit was already decided, and aborted
+    /// otherwise. The markers use `marker_epoch`, or else the epoch of the last record.
     pub async fn upload<H: RemoteHost>(
         &self,
         host: &H,
@@ -127,7 +128,7 @@ impl Tail<'_> {
             }
         }
         let open = chunks.transactions.open();
-        // A chunk that was uploaded after the point knows the outcome of the transactions that it has records of.
+        // A chunk uploaded after the point stores the outcome of the transactions whose records it contains.
         let aborted = match last_chunk.filter(|chunk| !chunk.is_lost() && !chunk.is_page) {
             Some(chunk) if open.iter().any(|open| open.first_offset < manifest.end) => {
                 Some(remote.objects(id)?.aborted_after(chunk).await?)
@@ -157,7 +158,8 @@ impl Tail<'_> {
     }
 }
 
-/// Keeps producers from committing what a recovered partition has aborted or lost. Its recovery does not wait for a coordinator that is down.
+/// Aborts the open transactions of a recovered partition, so that producers cannot commit records that it has
+/// aborted or lost. Does not wait for unavailable coordinators.
 pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) {
     let report = steps::ask_all(host, &steps::active_brokers(&**host), 0, Step::AbortTransactions(id)).await;
     if let Some(error) = report.error {

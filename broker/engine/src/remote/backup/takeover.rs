@@ -1,7 +1,8 @@
-//! A cluster takes over a backup by a restore, or by `cluster reclaim`.
+//! Takeover of a backup, by a restore or by `cluster reclaim`.
 //!
-//! For `remote_quarantine_ms` it keeps the points of earlier owners. While those exist, no chunk is deleted that they may need, so a
-//! predecessor can reclaim the backup, and its topics can be restored.
+//! The new owner keeps the points of earlier owners for `remote_quarantine_ms`. Chunks that those points may
+//! need are not deleted in the meantime, so a predecessor can reclaim the backup, and its topics can be
+//! restored.
 
 use std::rc::Rc;
 
@@ -17,16 +18,16 @@ use crate::remote::{RemoteHost, collector, probe};
 
 const LOGGER: &str = "broker::remote";
 
-/// What a reclaim changes.
+/// The effects of a reclaim.
 #[derive(Debug, Clone, Default)]
 pub struct ReclaimPlan {
-    /// Whether another cluster has taken over. Otherwise this one's disks are older than the bucket.
+    /// Whether another cluster has taken over. Otherwise, this cluster's disks are older than the bucket.
     pub is_takeover: bool,
-    /// The newest point of the cluster that is fenced, if it has one.
+    /// The newest point of the cluster that the reclaim fences, if any.
     pub other: Option<ChosenPoint>,
-    /// The tiered topics in that point that this cluster does not know.
+    /// The tiered topics in that point that are unknown to this cluster.
     pub unknown_topics: Vec<String>,
-    /// Whether this cluster's own points are gone, so that some of its chunks may be too.
+    /// Whether this cluster's points have already been deleted, and possibly some of its chunks too.
     pub is_late: bool,
 }
 
@@ -49,7 +50,7 @@ pub(super) async fn describe(
     archive.describe(owner, &info, now_ms).await
 }
 
-/// Fails if the cluster of the backup's newest point may be running.
+/// Fails if the cluster that wrote the backup's newest point may still be running.
 pub(super) fn check_stopped(
     host: &impl RemoteHost,
     newest: &ChosenPoint,
@@ -89,7 +90,7 @@ pub async fn reclaim<H: RemoteHost>(
     let mut plan = ReclaimPlan { is_takeover, is_late, ..ReclaimPlan::default() };
     if let Some(id) = points.kept.last().copied().filter(|id| !is_takeover || id.owner > backup.owner) {
         let other = points::describe(archive, id).await?;
-        // Its point is informative only, and may need a key that this cluster lacks.
+        // Ignore errors: the point is only informational, and may need a key that this cluster lacks.
         let loaded = points::load(archive, id).await.ok();
         if !is_forced && !validate_only {
             check_stopped(&*host, &other, loaded.as_ref().map_or(0, |(point, _)| point.interval_ms))?;
@@ -125,7 +126,7 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
         return Ok(());
     }
     if !points.has_predecessor(backup.owner) {
-        // After the listing, as for chunks.
+        // Check ownership after the listing, as the collector does for chunks.
         probe::check_current(host).await?;
         return collector::delete(&**host, archive.leftovers_before(backup.owner).await?).await;
     }

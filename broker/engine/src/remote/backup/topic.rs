@@ -1,7 +1,8 @@
-//! Restores one topic from a restore point into the running cluster. Like a clone, it gets a new id and shares the original's chunks.
+//! Restores one topic from a restore point into the running cluster. Like a clone, it gets a new id and
+//! shares the original's chunks.
 //!
-//! Its manifests are imported first, and then the point must still be kept. A collector lists the points before it reads the catalog, so
-//! one of the two notices the other.
+//! The restore imports the manifests and then checks that the point is still retained. A collector lists the
+//! points before it reads the catalog, so at least one of the two observes the other.
 
 use std::rc::Rc;
 
@@ -25,37 +26,36 @@ use crate::remote::{RemoteHost, catalog};
 const LOGGER: &str = "broker::remote";
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// The options of the request.
+/// The options of a topic restore request.
 #[derive(Debug, Clone)]
 pub struct TopicOptions {
     /// The topic's name in the point.
     pub source: String,
-    /// Its name afterward.
+    /// The name of the restored topic.
     pub name: String,
-    /// Only the points of this cluster count.
+    /// Restricts the search to the points of the named cluster.
     pub cluster: Option<String>,
-    /// The point is the newest one that has the topic and is not later.
+    /// Selects the newest point at or before this time that contains the topic.
     pub time_ms: i64,
-    /// Changes nothing.
+    /// Performs a dry run.
     pub validate_only: bool,
 }
 
-/// What was restored.
+/// The result of a topic restore.
 #[derive(Debug, Clone)]
 pub struct RestoredTopic {
-    /// The point.
     pub point: ChosenPoint,
-    /// The new id.
+    /// The id of the new topic.
     pub id: Uuid,
-    /// How many partitions it has.
     pub partitions: usize,
-    /// How many offsets they span.
+    /// The total number of offsets in all partitions.
     pub offsets: i64,
-    /// What they lack.
+    /// The records that cannot be restored.
     pub findings: Vec<Finding>,
 }
 
-/// Restores a topic, as a job. Runs on the controller's shard.
+/// Starts or polls the job that restores a topic. Returns `None` while it is running. Runs on the
+/// controller's shard.
 pub async fn restore_topic<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
@@ -132,7 +132,7 @@ async fn restore<H: RemoteHost>(host: &Rc<H>, options: &TopicOptions) -> Result<
     Ok(RestoredTopic { point, id, partitions: ids.len(), offsets: spans.sum(), findings })
 }
 
-/// The newest point that has all partitions of the topic. Those of the latest owner come first.
+/// Finds the newest point that has all partitions of the topic, preferring the points of the latest owner.
 async fn find(
     archive: Archive<'_>,
     mut points: storage::remote::Points,
@@ -166,7 +166,8 @@ async fn find(
     Err(Refusal(protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
 }
 
-/// Stores the manifest of one partition of the new topic. Returns its last leader epoch, and what its packs have lost.
+/// Stores the manifest of one partition of the new topic. Returns its last leader epoch and the ranges lost
+/// to damaged packs.
 async fn import<H: RemoteHost>(
     host: &Rc<H>,
     (archive, point, saved): (Archive<'_>, &Point, &SavedLogs),
@@ -174,7 +175,7 @@ async fn import<H: RemoteHost>(
     topic_id: Uuid,
 ) -> Result<(Option<LeaderEpoch>, Vec<Finding>), Failure> {
     let (log, id) = (&saved.logs[&old], TopicIdPartition { topic_id, ..old });
-    let original = log.manifest.as_ref().expect("that was checked");
+    let original = log.manifest.as_ref().expect("the caller checked that the manifest exists");
     let mut manifest =
         original.descendant(Manifest::new_generation(original.tiering_epoch, host.random_bits()));
     let tail = Tail { backup: archive.id, point, sizes: &saved.sizes, saved: log };

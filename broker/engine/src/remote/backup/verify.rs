@@ -1,4 +1,4 @@
-//! Checks that a restore point can be restored. It only reads, so any cluster with access to the bucket can.
+//! Verification of restore points. It is read-only, so any cluster with access to the bucket can run it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,26 +17,27 @@ use crate::remote::jobs::Progress;
 use crate::remote::state::{Failure, take_quota};
 use crate::remote::{RemoteHost, scrub};
 
-/// Partitions that are listed concurrently, and that are read concurrently.
+/// The number of partitions that are listed concurrently.
 const LISTINGS_AT_ONCE: usize = 32;
+/// The number of partitions that are read concurrently.
 const READS_AT_ONCE: usize = 4;
 /// Limits the size of a response.
 const FINDINGS_MAX: usize = 10_000;
-/// Packs are replaced within hours, so their scrub cannot wait for a day.
+/// Packs are replaced within hours, so a daily scrub would miss them.
 const PACK_SCRUB_INTERVAL_MS: i64 = 3_600_000;
 
 /// A pack that still cannot be read after this delay counts as damaged.
 const RETRY_TICKS: i64 = 5;
 const SCRUB_SUBJECT: &str = "scrubbing the newest restore point";
 
-/// Something that a restore would lack.
+/// Damaged or missing data that a restore could not recover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// The topic, partition and offsets. They are unknown for a pack without an index.
+    /// The topic, partition and offsets. `None` if a pack's index is lost.
     pub records: Option<(String, i32, Range<Offset>)>,
-    /// What is wrong with which object.
+    /// The error, which names the affected object.
     pub cause: RemoteError,
-    /// If that is a chunk or page.
+    /// The affected object, if it is a chunk or a page.
     object: Option<ObjectId>,
 }
 
@@ -49,22 +50,21 @@ impl Finding {
 /// The result of verifying a point.
 #[derive(Debug, Clone)]
 pub struct Verification {
-    /// The point.
     pub point: ChosenPoint,
-    /// The first of all that it lacks.
+    /// The damage found, truncated to `FINDINGS_MAX` entries.
     pub findings: Vec<Finding>,
 }
 
 /// How thoroughly a point is checked.
 #[derive(Clone, Copy)]
 pub(super) enum Depth<'a> {
-    /// That its objects exist with their sizes, and that its indexes and pages are intact.
+    /// Checks that the objects exist with the expected sizes, and that indexes and pages are intact.
     Listing,
-    /// Also every record, of all chunks or of only some.
+    /// Also reads the records: all of them, or only those in the given chunks.
     Contents(&'a Progress, Option<&'a BTreeSet<ObjectId>>),
 }
 
-/// A point that is being checked.
+/// Verifies the objects of one restore point.
 pub(super) struct Verifier<'a, H> {
     pub host: &'a H,
     pub archive: Archive<'a>,
@@ -73,14 +73,14 @@ pub(super) struct Verifier<'a, H> {
 }
 
 impl<H: RemoteHost> Verifier<'_, H> {
-    /// What `saved` lacks.
+    /// Returns the damaged or missing parts of `saved`.
     pub async fn run(&self, saved: &SavedLogs) -> Result<Vec<Finding>, Failure> {
         let mut findings: Vec<_> = saved
             .lost_packs
             .iter()
             .map(|cause| Finding { records: None, cause: cause.clone(), object: None })
             .collect();
-        // Packs first, because they expire soon.
+        // Check the packs first, because they expire soon.
         for has_chunks in [false, true] {
             let checks = stream::iter(&saved.logs).map(async |(id, log)| match has_chunks {
                 false => self.pieces(*id, log, &saved.sizes).await,
@@ -120,7 +120,7 @@ impl<H: RemoteHost> Verifier<'_, H> {
                     self.note_read(progress, piece.bytes as usize).await?;
                     self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
                 }
-                // The piece of a lost pack takes no request.
+                // Reading a piece of a lost pack fails without a request to the bucket.
                 _ if piece.bytes == 0 => self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop),
                 _ => Ok(()),
             };
@@ -138,7 +138,7 @@ impl<H: RemoteHost> Verifier<'_, H> {
     }
 
     async fn chunks(&self, id: TopicIdPartition, log: &SavedLog) -> Result<Vec<Finding>, Failure> {
-        // Packs also have obsolete manifests.
+        // Packs may also contain obsolete manifests.
         let topic = self.image.topic_by_id(id.topic_id).filter(|topic| topic.is_tiered());
         let Some((topic, manifest)) = topic.zip(log.manifest.as_ref()).filter(|(topic, manifest)| {
             !manifest.extents.is_empty() && tiering_epoch(&topic.configs) <= manifest.tiering_epoch
@@ -158,7 +158,7 @@ impl<H: RemoteHost> Verifier<'_, H> {
             {
                 let visit = async |block: bytes::Bytes| self.note_read(progress, block.len()).await;
                 match objects.verify(chunk, manifest.log_start..chunk.end, visit).await {
-                    // It has gone since the listing.
+                    // The chunk was deleted after the listing.
                     Err(Failure::Bucket(_))
                         if !objects.list(&[chunk.object.generation]).await?.contains_key(&chunk.object) =>
                     {
@@ -184,7 +184,7 @@ impl<H: RemoteHost> Verifier<'_, H> {
     }
 }
 
-/// What a whole point lacks.
+/// Verifies all logs of a point.
 pub(super) async fn findings<H: RemoteHost>(
     host: &H,
     archive: Archive<'_>,
@@ -195,7 +195,8 @@ pub(super) async fn findings<H: RemoteHost>(
     Verifier { host, archive, image, depth }.run(&saved).await
 }
 
-/// Verifies a point, as a job. Also returns how many bytes it has read.
+/// Starts or polls the job that verifies a point. Returns its result once it has finished, and the bytes read
+/// so far.
 pub async fn verify_point<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
@@ -229,7 +230,8 @@ async fn verify_chosen(
             Ok::<_, Refusal>(findings(host, archive, (&saved, &image), depth).await?)
         };
         let (found, points) = (found.await, archive.points().await?);
-        // A long verification outlives its point. Then only what the newest one needs as well is a fault.
+        // The point may expire during a long verification. In that case, report only damage that also affects
+        // the newest point.
         let newest = points.of(point.id.owner).at(i64::MAX, selector.allows_partial);
         let Some(newest) =
             newest.filter(|_| !points.kept.contains(&point.id) && !found.as_ref().is_ok_and(Vec::is_empty))
@@ -243,8 +245,8 @@ async fn verify_chosen(
     }
 }
 
-/// Reads the packs of the newest point at the scrub's rate, while this node is the active controller. The next point replaces a
-/// damaged one.
+/// Reads the packs of the newest point at the scrub rate while this node is the active controller. The next
+/// point replaces damaged packs.
 pub(in crate::remote) async fn scrub_packs<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     let pause_ms = settings.scrub_interval_ms.min(PACK_SCRUB_INTERVAL_MS).max(settings.tick_ms);
@@ -280,7 +282,7 @@ async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
             }
         }
     };
-    // The packs of an expired point may be gone.
+    // If the point expired during the pass, its packs may have been deleted.
     let Some(newest) = archive.points().await?.of(backup.owner).kept.pop() else { return Ok(()) };
     let in_use = archive.point(newest).await?.packs;
     if !packs.iter().all(|pack| in_use.contains(pack)) {
@@ -291,7 +293,7 @@ async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
     Ok(())
 }
 
-/// The first damage that a pass finds, with the packs that it may be in.
+/// Reads a point's packs. Returns the first damage found, with the packs that may contain it.
 async fn find_damage(
     host: &impl RemoteHost,
     archive: Archive<'_>,
@@ -302,7 +304,7 @@ async fn find_damage(
         return Ok(Some((point.packs.clone(), cause.clone())));
     }
     let mut pieces: Vec<_> = saved.logs.values().flat_map(|log| &log.pieces).collect();
-    // A pass may not get through them all before they are replaced.
+    // Start at a random piece, because the packs may be replaced before the pass completes.
     let first = host.random_bits() as usize % pieces.len().max(1);
     pieces.rotate_left(first);
     for (pack, piece) in pieces.into_iter().take_while(|_| !host.is_closing()) {

@@ -1,4 +1,4 @@
-//! Appends that wait for room in a store, or for the retry of an earlier batch.
+//! Tests of appends that wait for capacity in the store, or for the retry of an earlier batch.
 
 use broker_runtime::placement::ShardId;
 

@@ -1,4 +1,4 @@
-//! An unclean election while a replica that was added again copies its compacted partition.
+//! Tests of an unclean election while a re-added replica copies its compacted partition.
 
 use coord::metadata::decide::{ElectionType, elect_replica_leader};
 
@@ -23,12 +23,13 @@ fn append(cluster: &mut Cluster, leader: usize, key: usize) {
     cluster.pass_time(1);
 }
 
-/// `ADDED` has dropped its log for the start of a new copy. Also returns what the log held.
+/// Returns a cluster in which `ADDED` has replaced its log with a partial copy, and the former log's
+/// contents.
 fn cluster_during_copy() -> (Cluster, Vec<u8>) {
     cluster_during_copy_from(Offset::ZERO)
 }
 
-/// The same, after the leader has deleted the records below `start`.
+/// Like `cluster_during_copy`, after the leader has deleted the records below `start`.
 fn cluster_during_copy_from(start: Offset) -> (Cluster, Vec<u8>) {
     let sizes = FrameSizes { partition: 4 << 10, ..FrameSizes::default() };
     let mut cluster = Cluster::with_sizes(1, "1", sizes);
@@ -147,7 +148,7 @@ fn records_that_an_older_release_has_written_since_the_election_are_kept() {
     assert_eq!((log_end(&cluster, ADDED), log(&cluster, ADDED).aside()), (end, None));
 }
 
-/// `OTHER`, which has the first `BATCHES` batches, is elected uncleanly while `ADDED` has not heard of it.
+/// Elects `OTHER`, which has the first `BATCHES` batches, uncleanly while `ADDED` is down.
 fn elect_the_other_uncleanly(cluster: &mut Cluster) {
     cluster.crash(ADDED, Survival::Everything, 1);
     cluster.start(OTHER);

@@ -1,4 +1,4 @@
-//! Batches that cannot pass, because they are too large for the follower or damaged: what they cost is their partition.
+//! Tests that an oversized or corrupt batch stalls only its own partition.
 
 use broker_transport::cluster::Limits;
 
@@ -16,7 +16,7 @@ fn with_one_leader(seed: u64, sizes: FrameSizes) -> Cluster {
     cluster
 }
 
-/// From the next link on the follower takes frames of so many bytes.
+/// Opens a new link on which the follower accepts frames of up to `max_frame_bytes`.
 fn link_taking(cluster: &mut Cluster, there: usize) {
     let host = &cluster.nodes[LEADER].life.as_ref().unwrap().host;
     let outbox = host.replicas.outbox(BrokerId(FOLLOWER as i32)).unwrap();
@@ -24,13 +24,12 @@ fn link_taking(cluster: &mut Cluster, there: usize) {
     cluster.open_link(BrokerId(LEADER as i32), BrokerId(FOLLOWER as i32));
 }
 
-/// Where the follower's logs end.
 fn ends(cluster: &Cluster) -> [i64; 2] {
     let host = &cluster.nodes[FOLLOWER].life.as_ref().unwrap().host;
     [0, 1].map(|p| host.store.partition(&cluster.id(p)).unwrap().offsets().log_end_offset.0)
 }
 
-/// All nodes have the same, and as much.
+/// Asserts that all nodes have identical logs, with `batches` batches per partition.
 fn check_all_have(cluster: &mut Cluster, batches: usize) {
     for partition in 0..PARTITIONS {
         let first = cluster.content(0, partition);
@@ -76,7 +75,7 @@ fn a_damaged_batch_of_a_leader_costs_its_partition_and_not_the_link() {
     assert_eq!(ends(&cluster), [0, 1]);
     let host = &cluster.nodes[FOLLOWER].life.as_ref().unwrap().host;
     assert!(!host.wishes.borrow().iter().any(|wish| matches!(wish, Wish::Break(_))));
-    // With another link the leader says it again.
+    // The leader resends the batch on a new link.
     link_taking(&mut cluster, usize::MAX);
     cluster.settle();
     check_all_have(&mut cluster, 1);

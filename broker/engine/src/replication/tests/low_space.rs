@@ -1,4 +1,4 @@
-//! A follower whose free disk space is below `low_space_bytes`.
+//! Tests of a follower whose free disk space is below `low_space_bytes`.
 
 use storage::clock::ProvenWallClockMs;
 

@@ -1,4 +1,5 @@
-//! A follower that is removed and started again on the same log, as by a cancelled move between directories.
+//! Tests of a follower that is removed and restarted on the same log, as after a canceled move between
+//! directories.
 
 use futures::channel::oneshot;
 
@@ -10,7 +11,8 @@ fn follower(cluster: &Cluster) -> Rc<TestHost> {
     cluster.nodes[FOLLOWER].life.as_ref().unwrap().host.clone()
 }
 
-/// The follower has received a batch and waits for journal space, until the sender is dropped.
+/// Returns a cluster whose follower has received a batch and waits for journal space until the sender is
+/// dropped.
 fn waiting_for_room() -> (Cluster, oneshot::Sender<()>) {
     let mut cluster = Cluster::new(1, "1");
     cluster.settle();
@@ -45,7 +47,7 @@ fn its_successor_starts_when_it_can_no_longer_change_the_log() {
     follower(&cluster).replicas.remove(&cluster.id(0));
     cluster.publish();
     assert!(follower(&cluster).replicas.get(&cluster.id(0)).is_none());
-    assert!(follower(&cluster).replicas.partitions().contains(&cluster.id(0)), "it hears of later changes");
+    assert!(follower(&cluster).replicas.partitions().contains(&cluster.id(0)), "the pending replica receives later changes");
     cluster.open_link(BrokerId(0), BrokerId(2));
     drop(stall);
     cluster.settle();

@@ -1,4 +1,4 @@
-//! Stale leaders, and how they find out.
+//! Tests of stale leader detection.
 
 use super::*;
 use crate::replication::stale_leader;
@@ -24,8 +24,8 @@ fn a_leader_that_hears_no_controller_and_does_not_reach_a_replica_in_sync_sends_
 
     stale_leader::set_unreachable(&host, BTreeSet::from([BrokerId(2)]));
     assert_eq!(waiting.now_or_never(), Some(CommitOutcome::NotLeader));
-    assert_eq!(signal.wait().now_or_never(), Some(()), "readers look elsewhere for more");
-    assert_eq!(host.roles.borrow()[&id], Role::Leaderless, "groups, too");
+    assert_eq!(signal.wait().now_or_never(), Some(()), "readers are woken");
+    assert_eq!(host.roles.borrow()[&id], Role::Leaderless, "coordinators are notified");
     for acks_all in [true, false] {
         let refused = host.replicas.get(&id).unwrap().check_append(acks_all);
         assert_eq!(refused, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -37,7 +37,7 @@ fn a_leader_that_hears_no_controller_and_does_not_reach_a_replica_in_sync_sends_
     producer.run(&mut cluster, 0, 10);
     cluster.settle();
     producer.run(&mut cluster, 0, 10);
-    assert!(producer.acknowledged > 0, "the batch that was appended before is known by its sequence number");
+    assert!(producer.acknowledged > 0, "the leader acknowledges batches again");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_leader_whose_follower_knows_a_later_epoch_is_stale_until_the_metadata_says_
 #[test]
 fn a_deposed_leader_whose_disk_is_full_cuts_its_log_when_there_is_room() {
     let mut cluster = Cluster::new(10, "1");
-    // Nobody else gets this.
+    // This batch is never replicated.
     let waiting = cluster.append(0, 0, &batch(1, 0, 10)).unwrap();
     cluster.pass_time(10);
     cluster.nodes[0].disk.fill_up();
@@ -94,7 +94,7 @@ fn a_deposed_leader_whose_disk_is_full_cuts_its_log_when_there_is_room() {
         cluster.carry(leader, 0, false);
         cluster.pass_time(1_000);
     }
-    assert_eq!(log.offsets().high_watermark, Offset(0), "its own batch is still there");
+    assert_eq!(log.offsets().high_watermark, Offset(0), "the divergent batch is not truncated yet");
 
     cluster.nodes[0].disk.make_room();
     cluster.settle();

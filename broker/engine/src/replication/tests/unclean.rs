@@ -1,4 +1,5 @@
-//! A follower whose retention or compaction has passed the point at which an unclean election makes the logs diverge.
+//! Tests of a follower whose retention or compaction has passed the offset at which an unclean election makes
+//! the logs diverge.
 
 use coord::metadata::decide::{ElectionType, elect_replica_leader};
 use storage::ProvenWallClockMs;
@@ -24,9 +25,10 @@ enum Deletion {
 #[derive(Debug, Clone, Copy)]
 struct Case {
     deletion: Deletion,
-    /// Without a restart, the replica is not told of the deletion, as when it is busy or retention has further partitions to do.
+    /// Without a restart, the replica is not notified of the deletion, as happens while it is busy or
+    /// retention is still processing other partitions.
     restarts: bool,
-    /// Batches that the new leader appends before the follower hears from it.
+    /// The number of batches that the new leader appends before it contacts the follower.
     batches_before: i32,
     records_per_batch: usize,
 }
@@ -77,7 +79,7 @@ fn append_batches(cluster: &mut Cluster, leader: usize, count: i32, records: usi
     }
 }
 
-/// The first batch that begins at or after `COMMON_END`, and all that follow.
+/// Returns the batches that start at or after `COMMON_END`.
 fn new_batches(cluster: &mut Cluster, node: usize) -> Vec<Vec<u8>> {
     let content = cluster.content(node, 0);
     let batches = iter_batches(&content).map(Result::unwrap);
@@ -87,7 +89,8 @@ fn new_batches(cluster: &mut Cluster, node: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Node 0 leads, and `FOLLOWER` has its records up to `FOLLOWER_END`. `ELECTED` is down since `COMMON_END`.
+/// Returns a cluster in which node 0 leads, `FOLLOWER` has replicated up to `FOLLOWER_END`, and `ELECTED`
+/// crashed at `COMMON_END`.
 fn cluster_before_election() -> Cluster {
     let mut cluster = Cluster::new(1, "1");
     append_batches(&mut cluster, 0, COMMON_END, 1);
