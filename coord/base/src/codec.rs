@@ -1,4 +1,4 @@
-//! Primitives of the metadata log's encoding: big-endian integers, lengths that are checked against the bytes left.
+//! Primitive types of the metadata log's encoding. Every length is checked against the remaining bytes.
 //!
 //! | type | bytes |
 //! |---|---|
@@ -23,41 +23,36 @@ pub enum RecordError {
     Truncated {
         /// The field being read.
         what: &'static str,
-        /// Bytes that the field needs.
         needed: u64,
-        /// Bytes that are left.
         left: usize,
     },
     /// Bytes were left over after the last field.
     #[error("metadata {what} has {extra} trailing bytes")]
     TrailingBytes {
-        /// The entry, or the record's kind.
+        /// The entry or the record type that has the trailing bytes.
         what: &'static str,
-        /// The number of extra bytes.
         extra: usize,
     },
-    /// The entry's framing is of a newer version.
+    /// The entry's framing has a newer version.
     #[error(
         "metadata entry has format version {0}, but this broker supports up to {max}: it was written by a newer broker",
         max = ENTRY_VERSION
     )]
     UnknownEntryVersion(u8),
-    /// The record's kind is not known here.
+    /// The record type is unknown to this release.
     #[error("unknown metadata record type {0}: it was written by a newer broker")]
     UnknownKind(u8),
-    /// The record's kind is known, but this version of it is not.
+    /// The record type is known, but this version of it is not.
     #[error(
         "metadata record {kind} has version {version}, but this broker supports version {known}: it was written by a newer broker"
     )]
     UnknownRecordVersion {
-        /// The record's kind.
         kind: &'static str,
-        /// The version found.
         version: u8,
-        /// The newest version known.
+        /// The newest supported version.
         known: u8,
     },
-    /// A field has a value that it cannot have.
+    /// The named field has an invalid value.
     #[error("metadata record has an invalid {0}")]
     Invalid(&'static str),
 }
@@ -65,7 +60,6 @@ pub enum RecordError {
 /// Appends fields to a buffer.
 #[derive(Debug, Default)]
 pub struct Writer {
-    /// What has been written.
     pub bytes: Vec<u8>,
 }
 
@@ -125,7 +119,7 @@ impl Writer {
         }
     }
 
-    /// Reserves room for a u32 length that [`Writer::close_length`] fills in.
+    /// Reserves space for a u32 length that [`Writer::close_length`] fills in.
     pub fn open_length(&mut self) -> usize {
         self.bytes.extend_from_slice(&[0; 4]);
         self.bytes.len()
@@ -137,7 +131,8 @@ impl Writer {
     }
 }
 
-/// Takes fields from a slice; never reads beyond it, never allocates more than it has bytes.
+/// Reads fields from a slice. Lengths are checked against the remaining bytes, which bounds allocations by
+/// the input size.
 #[derive(Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -203,7 +198,7 @@ impl<'a> Reader<'a> {
         Ok(Uuid::from_bytes(self.array(what)?))
     }
 
-    /// The number of elements of a list each of which takes at least `element_size` bytes.
+    /// Reads the length of a list whose elements each take at least `element_size` bytes.
     pub fn len(&mut self, element_size: usize, what: &'static str) -> Result<usize, RecordError> {
         let count = self.u32(what)?;
         let needed = u64::from(count) * element_size as u64;

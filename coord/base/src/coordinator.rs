@@ -1,7 +1,9 @@
-//! What a coordinator is to whoever hosts it: a state that follows from the records of one partition, and decisions that are such records.
+//! The interface between a coordinator and its host. A coordinator's state is the replay of one partition,
+//! and its decisions are records for that partition.
 //!
-//! The host appends the records of each [`Output`] as one batch, replays them, and sends the answers when everything that was appended so far
-//! cannot be lost any more. So a crash never takes back what somebody has been told.
+//! The host appends the records of each [`Output`] as one batch, replays them, and sends the replies once
+//! everything appended so far is committed. A crash therefore never undoes a change that a client has
+//! observed.
 
 use std::convert::Infallible;
 
@@ -11,59 +13,57 @@ use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
 
 use crate::security::Rights;
 
-/// The time, as a coordinator is told it with each call.
+/// The current time, passed to a coordinator with each call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
-    /// What sessions, rebalances and all other deadlines go by; never before that of an earlier call.
+    /// The clock for sessions, rebalances and all other deadlines. Never decreases between calls.
     pub monotonic: MonotonicMs,
-    /// What is written into records. Somebody may set it back.
+    /// The clock for timestamps in records. May jump backwards.
     pub wall: WallClockMs,
-    /// What committed offsets expire by.
+    /// The clock for the expiration of committed offsets.
     pub proven: ProvenWallClockMs,
 }
 
 /// A producer id with its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Producer {
-    /// The id.
     pub id: i64,
-    /// The epoch: whoever has an older one is fenced.
+    /// Producers with an older epoch are fenced.
     pub epoch: i16,
 }
 
-/// Names a request that waits for its answer. The host chooses it, one for each request, and gets it back with the answer.
+/// Identifies a pending request. The host assigns a unique token to each request and gets it back with the
+/// reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyToken(pub u64);
 
-/// What a request brings along besides its body.
+/// The context of a request, apart from its body.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestContext<'a> {
-    /// Version of the request.
     pub api_version: i16,
-    /// Name the client gives itself; may be empty.
+    /// The client's `client.id`; may be empty.
     pub client_id: &'a str,
-    /// Address the client connects from, `/` in front as Kafka writes it.
+    /// The client's address, with a leading `/` as in Kafka.
     pub client_host: &'a str,
-    /// What the client may do; none if it may do everything.
+    /// The client's access rights, or `None` if it is unrestricted.
     pub rights: Option<Rights<'a>>,
-    /// The time.
     pub now: Now,
-    /// Where the answer goes.
+    /// Routes the reply to this request.
     pub token: ReplyToken,
 }
 
-/// What a call wants done: the records appended as one batch and replayed, and then, when all that was appended is durable, the replies
-/// and messages sent.
+/// The effects of a call. The host appends the records as one batch and replays them, then sends the replies
+/// and messages once everything appended is committed.
 #[derive(Debug)]
 #[must_use = "records have to be appended, and replies sent"]
 pub struct Output<Record, Reply, Message = Infallible> {
     /// Records to append, in order.
     pub records: Vec<Record>,
-    /// The transaction that all of the records belong to, if any: they count when it is committed.
+    /// The transaction that all the records belong to, if any. They take effect when it commits.
     pub transaction: Option<Producer>,
-    /// Answers to send, in order. They may answer requests that came earlier.
+    /// Replies to send, in order. They may complete earlier requests.
     pub replies: Vec<(ReplyToken, Reply)>,
-    /// What others have to hear without having asked, in order.
+    /// Unsolicited messages to send, in order.
     pub messages: Vec<Message>,
 }
 
@@ -74,20 +74,19 @@ impl<Record, Reply, Message> Default for Output<Record, Reply, Message> {
 }
 
 impl<Record, Reply, Message> Output<Record, Reply, Message> {
-    /// An output that appends nothing and answers one request.
+    /// An output with one reply and no records.
     pub fn reply(token: ReplyToken, reply: Reply) -> Self {
         Output { replies: vec![(token, reply)], ..Output::default() }
     }
 
-    /// Whether nothing is to be done.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.replies.is_empty() && self.messages.is_empty()
     }
 
-    /// Adds what another output wants done after this one.
+    /// Appends the effects of `other`.
     ///
     /// # Panics
-    /// Records of both would be one batch, and belong to different transactions, or one of them to none.
+    /// If both outputs have records and their `transaction` differs, because the records form one batch.
     pub fn extend(&mut self, other: Self) {
         let is_one_batch = self.records.is_empty() || other.records.is_empty();
         assert!(
@@ -103,19 +102,19 @@ impl<Record, Reply, Message> Output<Record, Reply, Message> {
 
 /// A record of a coordinator's partition.
 pub trait CoordinatorRecord<'a>: Sized {
-    /// Why bytes are not a record.
     type Error: std::error::Error + 'static;
 
-    /// Reads a record. A kind that is not known is a record that changes nothing, or an error: as the partition's format says.
+    /// Decodes a record. Depending on the partition's format, an unknown type yields a no-op record or an
+    /// error.
     ///
     /// # Errors
-    /// The bytes are damaged, or of a later version.
+    /// The bytes are corrupt or have a newer version.
     fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, Self::Error>;
 
-    /// The bytes of key and value.
+    /// Encodes the key and the value.
     ///
     /// # Errors
-    /// Something in it is longer than the format allows.
+    /// A field is longer than the format allows.
     fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError>;
 
     /// Whether the record removes its key.
@@ -126,11 +125,11 @@ pub trait CoordinatorRecord<'a>: Sized {
 pub type OutputOf<C> =
     Output<<C as Coordinator>::Record<'static>, <C as Coordinator>::Reply, <C as Coordinator>::Message>;
 
-/// Deadlines that one tick looks after.
+/// The maximum number of deadlines handled per tick.
 const DEADLINES_PER_TICK: usize = 1_000;
 
-/// Does what is due, for a coordinator's [`tick`](Coordinator::tick): one thing after the other, until one of them has records. What is decided next may depend on
-/// their being replayed.
+/// Handles expired deadlines for a coordinator's [`tick`](Coordinator::tick). Stops at the first one that
+/// produces records, because the next decision may depend on their replay.
 pub fn do_due<C: Coordinator, Due>(
     coordinator: &mut C,
     next: impl Fn(&mut C) -> Option<Due>,
@@ -149,39 +148,41 @@ pub fn do_due<C: Coordinator, Due>(
 
 /// The coordinator of one partition of an internal topic.
 pub trait Coordinator: Sized + 'static {
-    /// The topic that has its records.
+    /// The internal topic that stores the coordinator's records.
     const TOPIC: &'static str;
 
-    /// What it writes and reads.
     type Record<'a>: CoordinatorRecord<'a>;
 
-    /// What it answers.
+    /// The response to a request.
     type Reply: Send + 'static;
 
-    /// What it has to tell others without being asked.
+    /// An unsolicited message to another component.
     type Message: Send + 'static;
 
-    /// Applies a record of the partition: one that was just appended, or one that is read at a start. The only code that changes what
-    /// must survive.
+    /// Applies a record that was just appended or is being loaded. This is the only code that changes
+    /// persistent state.
     fn replay(&mut self, record: &Self::Record<'_>);
 
-    /// As [`Coordinator::replay`], for a record of a transaction that may still be aborted: it counts when [`Coordinator::replay_marker`] says so. A
-    /// coordinator whose outputs belong to no transaction has none in its partition.
+    /// Like [`Coordinator::replay`], for a record of an open transaction. The record takes effect when
+    /// [`Coordinator::replay_marker`] commits it. Never called for a coordinator without transactional
+    /// outputs.
     fn replay_in_transaction(&mut self, _record: &Self::Record<'_>, _producer_id: i64) {}
 
-    /// The producer's transaction has ended.
+    /// Commits or aborts the producer's transaction.
     fn replay_marker(&mut self, _producer_id: i64, _is_commit: bool) {}
 
-    /// To be called once when the whole partition has been replayed: what is due, and who is missing, is counted from now on.
+    /// Called once after the whole partition has been replayed. Deadlines and session timeouts start at
+    /// `now`.
     fn loaded(&mut self, now: Now) -> OutputOf<Self>;
 
-    /// When [`Coordinator::tick`] is to be called next, if at all.
+    /// The time of the next call to [`Coordinator::tick`], if one is needed.
     fn next_deadline_ms(&self) -> Option<MonotonicMs>;
 
-    /// Does what is due. It may take several calls: look at [`Coordinator::next_deadline_ms`] again.
+    /// Handles expired deadlines. This may take several calls, so check [`Coordinator::next_deadline_ms`]
+    /// afterwards.
     fn tick(&mut self, now: Now) -> OutputOf<Self>;
 
-    /// To be called instead of replaying when an output's records could not be appended: its answers become errors. The result is to be
-    /// treated like that of any other call.
+    /// Called instead of replaying when an output's records could not be appended. Converts its replies to
+    /// errors. The host handles the result like any other output.
     fn append_refused(&mut self, output: OutputOf<Self>, code: ErrorCode, now: Now) -> OutputOf<Self>;
 }

@@ -1,49 +1,49 @@
-//! Why a command was refused.
+//! The errors of rejected commands.
 
 use protocol::ErrorCode;
 use thiserror::Error;
 
-/// A refusal that a client is told about: the variant says which Kafka error code it has ([`CoordError::code`]), the text is Kafka's
-/// own wording where users know it.
+/// An error that is returned to a client. [`CoordError::code`] maps each variant to a Kafka error code.
+/// Messages that users know from Kafka keep its wording.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CoordError {
-    /// The topic's name breaks the rules or collides with another (INVALID_TOPIC_EXCEPTION).
+    /// The topic name is invalid or collides with another (INVALID_TOPIC_EXCEPTION).
     #[error("{0}")]
     InvalidTopic(String),
     /// A topic of this name exists (TOPIC_ALREADY_EXISTS).
     #[error("Topic '{0}' already exists.")]
     TopicAlreadyExists(String),
-    /// No such topic, looked for by name, or no such partition (UNKNOWN_TOPIC_OR_PARTITION).
+    /// Unknown topic name or partition (UNKNOWN_TOPIC_OR_PARTITION).
     #[error("This server does not host this topic-partition.")]
     UnknownTopicOrPartition,
-    /// No such topic or partition; the text says what was looked for (UNKNOWN_TOPIC_OR_PARTITION).
+    /// Unknown topic or partition, with a message that names it (UNKNOWN_TOPIC_OR_PARTITION).
     #[error("{0}")]
     NoSuchTopicOrPartition(String),
-    /// No such topic, looked for by id (UNKNOWN_TOPIC_ID).
+    /// Unknown topic id (UNKNOWN_TOPIC_ID).
     #[error("This server does not host this topic ID.")]
     UnknownTopicId,
-    /// The number of partitions makes no sense (INVALID_PARTITIONS).
+    /// The partition count is invalid (INVALID_PARTITIONS).
     #[error("{0}")]
     InvalidPartitions(String),
-    /// The replication factor makes no sense or cannot be reached (INVALID_REPLICATION_FACTOR).
+    /// The replication factor is invalid or cannot be satisfied (INVALID_REPLICATION_FACTOR).
     #[error("{0}")]
     InvalidReplicationFactor(String),
     /// A manual assignment is inconsistent (INVALID_REPLICA_ASSIGNMENT).
     #[error("{0}")]
     InvalidReplicaAssignment(String),
-    /// A config has an unknown name, a value out of range, or one that this broker refuses (INVALID_CONFIG).
+    /// A config has an unknown name, or an invalid or unsupported value (INVALID_CONFIG).
     #[error("{0}")]
     InvalidConfig(String),
-    /// The request contradicts itself (INVALID_REQUEST).
+    /// The request is invalid or inconsistent (INVALID_REQUEST).
     #[error("{0}")]
     InvalidRequest(String),
-    /// The request is larger than a cluster should be asked for at once (POLICY_VIOLATION).
+    /// The request exceeds a limit of the cluster (POLICY_VIOLATION).
     #[error("{0}")]
     PolicyViolation(String),
     /// `delete.topic.enable` is off (TOPIC_DELETION_DISABLED).
     #[error("Topic deletion is disabled.")]
     TopicDeletionDisabled,
-    /// Another living process has registered this node id (DUPLICATE_BROKER_REGISTRATION).
+    /// Another live process has registered this node id (DUPLICATE_BROKER_REGISTRATION).
     #[error("Another broker is registered with broker id {0}.")]
     DuplicateBrokerRegistration(i32),
     /// No broker of this id is registered (BROKER_ID_NOT_REGISTERED).
@@ -60,7 +60,7 @@ pub enum CoordError {
         /// The epoch in the command.
         got: i64,
     },
-    /// The partition has the leader that it should have (ELECTION_NOT_NEEDED).
+    /// The partition already has the desired leader (ELECTION_NOT_NEEDED).
     #[error("Leader election not needed for topic partition.")]
     ElectionNotNeeded,
     /// The preferred leader cannot lead (PREFERRED_LEADER_NOT_AVAILABLE).
@@ -72,52 +72,53 @@ pub enum CoordError {
     /// There is no reassignment that could be cancelled (NO_REASSIGNMENT_IN_PROGRESS).
     #[error("No partition reassignment is in progress.")]
     NoReassignmentInProgress,
-    /// A change that was decided by a leader of an earlier epoch, or by somebody who is not the leader (FENCED_LEADER_EPOCH).
+    /// The sender has a stale leader epoch or is not the leader (FENCED_LEADER_EPOCH).
     #[error("The leader epoch in the request is older than the epoch on the broker.")]
     FencedLeaderEpoch,
-    /// A change of a state that has changed since (INVALID_UPDATE_VERSION).
+    /// The change is based on a stale partition epoch (INVALID_UPDATE_VERSION).
     #[error("The given update version was invalid.")]
     InvalidPartitionEpoch,
-    /// A replica that is to be in sync is fenced, stopping, or not the process that it was (INELIGIBLE_REPLICA).
+    /// A replica of the proposed ISR is fenced, is shutting down or has a stale broker epoch
+    /// (INELIGIBLE_REPLICA).
     #[error("The new ISR contains at least one ineligible replica.")]
     IneligibleReplica,
-    /// A request that only a newer controller can answer (NOT_CONTROLLER).
+    /// Only a newer controller can handle the request (NOT_CONTROLLER).
     #[error("This is not the correct controller for this cluster.")]
     NotController,
-    /// A feature cannot have the level (INVALID_UPDATE_VERSION).
+    /// A feature cannot be set to the requested level (INVALID_UPDATE_VERSION).
     #[error("{0}")]
     InvalidUpdateVersion(String),
-    /// Some nodes of the cluster could not read it (UNSUPPORTED_VERSION).
+    /// Some nodes of the cluster could not read the resulting records (UNSUPPORTED_VERSION).
     #[error("{0}")]
     UnsupportedVersion(String),
-    /// A user's name, or the number of iterations, is none that can be taken (UNACCEPTABLE_CREDENTIAL).
+    /// The user name or the iteration count is invalid (UNACCEPTABLE_CREDENTIAL).
     #[error("{0}")]
     UnacceptableCredential(String),
     /// No such mechanism (UNSUPPORTED_SASL_MECHANISM).
     #[error("Unknown SCRAM mechanism")]
     UnsupportedSaslMechanism,
-    /// What is named more than once (DUPLICATE_RESOURCE).
+    /// The request names a resource more than once (DUPLICATE_RESOURCE).
     #[error("{0}")]
     DuplicateResource(String),
-    /// What is to be changed is not there (RESOURCE_NOT_FOUND).
+    /// The resource to alter does not exist (RESOURCE_NOT_FOUND).
     #[error("{0}")]
     ResourceNotFound(String),
     /// No such delegation token (DELEGATION_TOKEN_NOT_FOUND).
     #[error("Delegation token is not found on server.")]
     TokenNotFound,
-    /// The token is not good any more (DELEGATION_TOKEN_EXPIRED).
+    /// The token has expired (DELEGATION_TOKEN_EXPIRED).
     #[error("Delegation token is expired.")]
     TokenExpired,
-    /// The token belongs to somebody else (DELEGATION_TOKEN_OWNER_MISMATCH).
+    /// The principal is not the token's owner, requester or renewer (DELEGATION_TOKEN_OWNER_MISMATCH).
     #[error("Specified principal is not valid owner/renewer.")]
     TokenOwnerMismatch,
-    /// All producer ids have been handed out (UNKNOWN_SERVER_ERROR).
+    /// All producer ids have been allocated (UNKNOWN_SERVER_ERROR).
     #[error("Exhausted all producerIds as the next block's end producerId has exceeded the int64 type limit")]
     ProducerIdsExhausted,
     /// Topics cannot change during a restore.
     #[error("The cluster is being restored from its bucket.")]
     Restoring,
-    /// A voter of the metadata quorum with another data directory than it had (INVALID_VOTER_KEY).
+    /// A voter's data directory differs from the one it registered (INVALID_VOTER_KEY).
     #[error("{0}")]
     InvalidVoterKey(String),
     /// The voter is in the quorum already (DUPLICATE_VOTER).
@@ -129,7 +130,7 @@ pub enum CoordError {
 }
 
 impl CoordError {
-    /// The error code that a client gets.
+    /// The error code for the response.
     pub fn code(&self) -> ErrorCode {
         match self {
             CoordError::InvalidVoterKey(_) => ErrorCode::INVALID_VOTER_KEY,

@@ -1,15 +1,15 @@
-//! What the state machines of `coord` share.
+//! Types and utilities shared by the state machines of `coord`.
 //!
 //! | module | owns |
 //! |---|---|
 //! | [`types`], [`names`] | identifiers that must not be swapped; the rules for topic names |
 //! | [`error`] | why a command was rejected, with Kafka's error code for each reason |
 //! | [`codec`] | the primitive types of stored records and of messages between nodes |
-//! | [`pattern`] | regular expressions of names |
+//! | [`pattern`] | regular expressions that match names |
 //! | [`config`] | the configs of topics, brokers and groups: names, types, defaults, ranges and documentation |
 //! | [`security`] | access control lists, the authorizer, users and quotas |
 //! | [`coordinator`] | the interface between a coordinator and its host |
-//! | [`timers`] | deadlines, ordered |
+//! | [`timers`] | an ordered set of deadlines |
 //! | [`reserve`] | memory beyond a full pool, for the principals that did not fill it |
 
 pub mod codec;

@@ -2,15 +2,15 @@
 
 use crate::error::CoordError;
 
-/// Longest topic name, in bytes: with the partition number it still makes a file name.
+/// The maximum length of a topic name, in bytes. The name and a partition number must fit in a file name.
 pub const MAX_NAME_LENGTH: usize = 249;
-/// Where consumer groups keep their offsets.
+/// Stores the metadata and the offsets of groups.
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
-/// Where transactions keep their state.
+/// Stores the state of transactions.
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
-/// Where share groups keep their state.
+/// Kafka's topic for share group state. This broker stores that state in `__consumer_offsets`.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
-/// Where the tree of znodes is kept.
+/// Stores the znode tree.
 pub const ZNODES_TOPIC: &str = "__znodes";
 /// The catalog of tiered storage.
 pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
@@ -18,7 +18,7 @@ pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
 pub const SCHEMAS_TOPIC: &str = "__broker_schemas";
 /// The default topic of other schema registries.
 pub const FOREIGN_SCHEMAS_TOPIC: &str = "_schemas";
-/// Kafka's metadata log; never a topic that anybody may create.
+/// Kafka's metadata log. No topic can be created with this name.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Whether the broker itself owns the topic.
@@ -39,7 +39,7 @@ pub fn is_reserved(name: &str) -> bool {
     matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC)
 }
 
-/// Checks a name by itself: not empty, not `.` or `..`, at most 249 of `[a-zA-Z0-9._-]`.
+/// Checks the syntax of a name: not empty, not `.` or `..`, and at most 249 characters of `[a-zA-Z0-9._-]`.
 pub fn validate(name: &str) -> Result<(), CoordError> {
     let problem = match name {
         "" => "the empty string is not allowed".to_owned(),
@@ -58,7 +58,8 @@ pub fn validate(name: &str) -> Result<(), CoordError> {
     Err(CoordError::InvalidTopic(format!("Topic name is invalid: {problem}")))
 }
 
-/// The form in which two names collide: metric names cannot tell `.` from `_`. None for a name without either.
+/// The key that colliding names share: metric names do not distinguish `.` from `_`. `None` if the name has
+/// neither.
 pub fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -1,7 +1,8 @@
-//! Regular expressions of names: of topics, as members of groups subscribe with them, and of transactional ids.
+//! Regular expressions for topic subscriptions, transactional ids and other names.
 //!
-//! Kafka resolves them with RE2J. Its syntax is that of the crate `regex` but for quoting by `\Q…\E`, which is translated, and for things
-//! that a pattern of names hardly has (`&&`, `--` and `~~` inside brackets, `\C`). Both take time in proportion to the input.
+//! Kafka uses RE2J. Its syntax matches that of the `regex` crate except for `\Q…\E` quoting, which is
+//! translated, and constructs that are rare in such patterns (`&&`, `--` and `~~` inside brackets, `\C`).
+//! Both match in linear time.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +10,13 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
 
-/// The longest pattern that is taken, in bytes.
 const MAX_PATTERN_BYTES: usize = 8 * 1024;
 /// The largest compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 1024 * 1024;
-/// How deep brackets may be nested.
+/// The maximum nesting depth of a pattern.
 const MAX_NESTING: u32 = 64;
-/// The most classes of a case-insensitive pattern in which one reaches beyond ASCII. Folding such a class takes milliseconds, and the library
-/// does it before it applies its size limit.
+/// The maximum number of classes in a case-insensitive pattern that has a non-ASCII class. Folding such a
+/// class takes milliseconds, and the library does it before it applies its size limit.
 const MAX_FOLDED_CLASSES: usize = 32;
 
 /// A compiled pattern, which matches whole names only.
@@ -24,7 +24,7 @@ const MAX_FOLDED_CLASSES: usize = 32;
 pub struct NamePattern(Regex);
 
 impl NamePattern {
-    /// Compiles a pattern; the error says what is wrong with it.
+    /// Compiles a pattern, or returns the reason why it is invalid.
     pub fn compile(pattern: &str) -> Result<Self, String> {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(format!("pattern is longer than {MAX_PATTERN_BYTES} bytes"));
@@ -34,18 +34,18 @@ impl NamePattern {
         if let Ok(tree) = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&pattern) {
             ast::visit(&tree, CaseFolding::default())?;
         }
-        // On its own first, so that nothing in it can reach out of the brackets around it.
+        // Compile the bare pattern first, so that unbalanced parentheses cannot escape the enclosing group.
         let own = build(&pattern)?;
         let whole = build(&format!(r"\A(?:{})\z", own.as_str()))?;
         Ok(NamePattern(whole))
     }
 
-    /// Whether the pattern stands for the name.
+    /// Whether the pattern matches the whole name.
     pub fn is_match(&self, name: &str) -> bool {
         self.0.is_match(name)
     }
 
-    /// The names that the pattern stands for.
+    /// Returns the names that match.
     pub fn resolve<'a>(&self, names: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
         names.filter(|name| self.is_match(name)).map(str::to_owned).collect()
     }
@@ -57,7 +57,7 @@ fn build(pattern: &str) -> Result<Regex, String> {
         .dfa_size_limit(MAX_COMPILED_BYTES)
         .nest_limit(MAX_NESTING)
         .build()
-        // The library draws the pattern and points at the place; the last line is the reason.
+        // The library's message quotes the pattern and marks the position. Only its last line is the reason.
         .map_err(|error| {
             error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         })

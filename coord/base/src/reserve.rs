@@ -1,7 +1,8 @@
 //! Keeps one principal from locking all others out of a memory pool by filling it.
 //!
-//! Groups and transactional ids have no owner, so the usage of a principal is not known. Instead, a [`Reserve`] counts what each principal has added since
-//! the pool was last less than half full. Whoever filled the pool has added much; the others may exceed the limit by a small allowance.
+//! Groups and transactional ids have no owner, so the usage of a principal is not known. Instead, a
+//! [`Reserve`] counts the bytes that each principal has added since the pool was last less than half full. A
+//! principal that filled the pool has a high count; the others may exceed the limit by a small allowance.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,34 +14,33 @@ use crate::security::Principal;
 const RESERVE_DIVISOR: usize = 4;
 /// The allowance of a principal is the limit divided by this.
 const ALLOWANCE_DIVISOR: usize = 32;
-/// The most principals that are tracked per pool. Further ones get no allowance.
+/// The maximum number of principals tracked per pool. Further ones get no allowance.
 const PRINCIPALS_MAX: usize = 1_024;
-/// The most groups per principal whose releases are credited.
+/// The maximum number of groups per principal whose releases are credited.
 const GROUPS_MAX: usize = 64;
 
 /// A request for memory from a pool. All sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Demand<'a> {
-    /// What the request adds.
+    /// The memory that the request adds.
     pub bytes: usize,
-    /// The pool's size without that.
+    /// The pool's usage before the request.
     pub used: usize,
-    /// The pool's limit.
     pub limit: usize,
     /// The size up to which this request needs no reserve.
     pub admitted_up_to: usize,
-    /// The size beyond which the reserve is not available. It bounds the pool over restarts, each of which renews the reserve.
+    /// The size beyond which the reserve is not available. It bounds the pool over restarts, each of which
+    /// renews the reserve.
     pub size_max: usize,
     /// The group that will hold the memory, if its releases are credited.
     pub group_id: Option<&'a str>,
 }
 
-/// What a group holds of a pool, in bytes.
+/// A group's usage of a pool, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Holding {
-    /// Now.
     pub bytes: usize,
-    /// The most that open transactions may add to it.
+    /// The maximum that open transactions may add.
     pub promised_bytes: usize,
 }
 
@@ -51,7 +51,7 @@ pub struct Reserve(RefCell<Ledger>);
 /// All sizes are in bytes.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// What each principal has added since the pool was last less than half full.
+    /// The bytes that each principal has added since the pool was last less than half full.
     accounts: BTreeMap<Principal, Account>,
     /// The part of the reserve that is in use.
     drawn: usize,
@@ -72,10 +72,12 @@ struct GroupCharge {
 }
 
 impl Reserve {
-    /// Whether the demand fits in the pool or in the principal's allowance. If so, it is counted. Anonymous clients have no allowance.
+    /// Whether the demand fits in the pool or in the principal's allowance. If so, it is counted. Anonymous
+    /// clients have no allowance.
     ///
-    /// `holding` gives the size of the demand's group, by which the principal is credited with what the group has released. It may decline if it was asked
-    /// before in the same request, and is not called while the pool is less than half full.
+    /// `usage` returns the size of the demand's group, which is used to credit the principal for memory that
+    /// the group has released. It may return `None` if it was already called for this request, and is not
+    /// called while the pool is less than half full.
     pub fn admits(
         &self,
         principal: Option<&Principal>,
@@ -119,7 +121,7 @@ impl Reserve {
 }
 
 impl Account {
-    /// Takes back what was added to a group beyond the group's growth, and returns how much that is.
+    /// Refunds the part of the charge that exceeds the group's actual growth, and returns that amount.
     fn credit(&mut self, group: u64, holding: Holding) -> usize {
         if self.by_group.len() >= GROUPS_MAX && !self.by_group.contains_key(&group) {
             return 0;

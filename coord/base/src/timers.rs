@@ -1,22 +1,21 @@
-//! Deadlines in order. Setting one, moving one and taking the next due one cost O(log n) at most.
+//! An ordered set of deadlines. Scheduling, rescheduling and popping a timer take O(log n).
 //!
-//! Sessions are moved with every heartbeat and every commit, and end hardly ever. So a deadline that moves to a later time stays where it
-//! is in the order, and is put in its right place when its old time comes.
+//! Session deadlines are extended by every heartbeat and commit, and rarely expire. A postponed timer
+//! therefore keeps its position in the queue, and is requeued only when its old deadline passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::clock::MonotonicMs;
 
-/// When a timer is to fire, and where it stands in the order.
+/// A timer's deadline and its position in the queue.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    /// When it is to fire.
     deadline_ms: MonotonicMs,
-    /// Its place in the order, never later than the deadline.
+    /// The timer's key in the queue; never later than the deadline.
     queued_ms: MonotonicMs,
 }
 
-/// All deadlines of one coordinator; `T` says what a deadline is for.
+/// The timers of one coordinator. `T` identifies a timer.
 #[derive(Debug)]
 pub struct Timers<T> {
     entries: BTreeMap<T, Entry>,
@@ -30,7 +29,7 @@ impl<T> Default for Timers<T> {
 }
 
 impl<T: Ord + Clone> Timers<T> {
-    /// Sets the timer, or moves it.
+    /// Schedules or reschedules a timer.
     pub fn schedule(&mut self, timer: T, deadline_ms: MonotonicMs) {
         if let Some(entry) = self.entries.get_mut(&timer) {
             entry.deadline_ms = deadline_ms;
@@ -45,24 +44,23 @@ impl<T: Ord + Clone> Timers<T> {
         self.queue.insert((deadline_ms, timer));
     }
 
-    /// Forgets the timer.
     pub fn cancel(&mut self, timer: &T) {
         if let Some(entry) = self.entries.remove(timer) {
             self.queue.remove(&(entry.queued_ms, timer.clone()));
         }
     }
 
-    /// When the timer is to fire, if it is set.
+    /// The timer's deadline, if it is scheduled.
     pub fn deadline_ms(&self, timer: &T) -> Option<MonotonicMs> {
         self.entries.get(timer).map(|entry| entry.deadline_ms)
     }
 
-    /// When to look again: not after the next deadline, perhaps before it.
+    /// The time of the next poll, which is at or before the earliest deadline.
     pub fn next_ms(&self) -> Option<MonotonicMs> {
         self.queue.first().map(|(queued_ms, _)| *queued_ms)
     }
 
-    /// Takes the next timer whose time has come, in the order of deadlines.
+    /// Removes and returns the next expired timer, in queue order.
     pub fn pop_due(&mut self, now_ms: MonotonicMs) -> Option<T> {
         while self.next_ms().is_some_and(|next_ms| next_ms <= now_ms) {
             let (_, timer) = self.queue.pop_first().expect("the queue has a first entry");
@@ -78,12 +76,10 @@ impl<T: Ord + Clone> Timers<T> {
         None
     }
 
-    /// How many timers are set.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether none is set.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -12,7 +12,7 @@ impl BrokerId {
     /// No broker: the leader of a partition that has none.
     pub const NONE: BrokerId = BrokerId(-1);
 
-    /// Whether this is a broker at all.
+    /// Whether this is a real broker id rather than `NONE`.
     pub fn is_some(self) -> bool {
         self.0 >= 0
     }

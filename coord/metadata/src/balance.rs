@@ -10,19 +10,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Disk use counts as similar within this fraction of the larger one,
+/// The relative difference in disk use that counts as balanced, as a fraction of the larger value.
 const DISK_TOLERANCE: f64 = 0.1;
-/// or within this many bytes.
+/// The absolute difference in disk use that always counts as balanced.
 const DISK_TOLERANCE_BYTES: u64 = 256 << 20;
-/// How many of a broker's replicas are compared for one step.
+/// The maximum number of a broker's replicas that one step compares.
 const CANDIDATES_MAX: usize = 256;
 
-/// A partition and where it is.
+/// A partition's replica assignment and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition's index.
     pub partition: i32,
     /// The preferred leader comes first.
     pub replicas: Vec<i32>,
@@ -30,14 +28,13 @@ pub struct Placed {
     pub bytes: u64,
 }
 
-/// What a broker holds.
+/// The replicas assigned to one broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
-    /// The number of replicas.
     pub replicas: usize,
-    /// How many of them are preferred leaders.
+    /// The number of replicas that are preferred leaders.
     pub leaders: usize,
-    /// Their total size.
+    /// The total size of the replicas.
     pub bytes: u64,
 }
 
@@ -55,7 +52,7 @@ pub fn loads(partitions: &[Placed], brokers: impl Iterator<Item = i32>) -> BTree
     loads
 }
 
-/// The rack of each broker that takes part.
+/// The rack of each broker in the plan.
 pub type Racks = BTreeMap<i32, Option<String>>;
 
 /// `partitions` after balancing them over the brokers in `racks`, which must include all that hold a replica.
@@ -65,21 +62,21 @@ pub fn balance(partitions: &[Placed], racks: &Racks, room: Room) -> Vec<Placed> 
     plan.finish().0
 }
 
-/// The bytes that each broker may still receive. One that is not listed has no limit. Space that a move frees does not count: it may come
-/// too late.
+/// The bytes that each broker may still receive. An unlisted broker has no limit. Space that a move frees is
+/// not counted, because it may be freed too late.
 #[derive(Debug, Clone, Default)]
 pub struct Room(BTreeMap<i32, Space>);
 
 #[derive(Debug, Clone, Copy)]
 struct Space {
     above_reserve: u64,
-    /// What balancing leaves of that.
+    /// The part of `above_reserve` that balancing moves must leave free.
     margin: u64,
 }
 
 impl Room {
-    /// Every move leaves `reserve_bytes` free. Those that only balance also leave a tenth of the broker's capacity: its `log_bytes` and
-    /// the `free_bytes`, without what others use of the disk.
+    /// Sets a broker's budget. Every move leaves `reserve_bytes` free. Balancing moves also leave a tenth of
+    /// the broker's capacity, which is `log_bytes` plus `free_bytes` and so excludes other users of the disk.
     pub fn set(&mut self, broker: i32, log_bytes: u64, free_bytes: u64, reserve_bytes: u64) {
         let margin = (log_bytes.saturating_add(free_bytes) / 10).saturating_sub(reserve_bytes);
         self.0.insert(broker, Space { above_reserve: free_bytes.saturating_sub(reserve_bytes), margin });
@@ -94,7 +91,7 @@ impl Room {
         self.0.get(&broker).is_none_or(|space| bytes < space.above_reserve.saturating_sub(space.margin))
     }
 
-    /// Counts a new replica.
+    /// Charges a new replica to the broker's budget.
     pub fn take(&mut self, broker: i32, bytes: u64) {
         self.0
             .entry(broker)
@@ -102,7 +99,8 @@ impl Room {
     }
 }
 
-/// The broker that should take over the replica on `from`: one in an unused rack if possible, with the fewest replicas in `loads`.
+/// The broker that should take over the replica on `from`: one in an unused rack if possible, with the fewest
+/// replicas in `loads`.
 pub fn replacement(replicas: &[i32], from: i32, racks: &Racks, loads: &BTreeMap<i32, Load>) -> Option<i32> {
     let candidates = racks.keys().copied().filter(|id| !replicas.contains(id));
     candidates
@@ -115,21 +113,22 @@ fn shares_rack(replicas: &[i32], racks: &Racks, broker: i32, except: i32) -> boo
     rack(broker).is_some() && replicas.iter().any(|id| *id != except && rack(*id) == rack(broker))
 }
 
-/// [`balance`] in steps, for a caller that has other work to do. Partitions are named by their index.
+/// An incremental [`balance`], for a caller that must yield between steps. Partitions are identified by their
+/// index.
 pub struct Plan<'a> {
     partitions: Vec<Placed>,
     racks: &'a Racks,
     room: Room,
     held: BTreeMap<i32, BTreeSet<usize>>,
     bytes: BTreeMap<i32, u64>,
-    /// Replicas by topic and broker.
+    /// Replica counts by topic and broker.
     of_topic: BTreeMap<(Arc<str>, i32), i64>,
     /// Only the order of replicas is left to change.
     is_placed: bool,
 }
 
 impl<'a> Plan<'a> {
-    /// A plan that has reached the first goal.
+    /// Creates a plan whose replicas are already spread over racks.
     pub fn new(partitions: &[Placed], racks: &'a Racks, room: Room) -> Self {
         let mut plan = Plan {
             partitions: partitions.to_vec(),
@@ -153,7 +152,7 @@ impl<'a> Plan<'a> {
         !self.is_placed || self.even_out_leaders() || self.pass_leadership_along()
     }
 
-    /// The partitions in their original order, and the room that is left.
+    /// Returns the partitions in their original order, and the remaining budget.
     pub fn finish(self) -> (Vec<Placed>, Room) {
         (self.partitions, self.room)
     }
@@ -216,7 +215,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Moves one replica, if that helps. It is of the topic that is spread least evenly, and of the size that evens out disk use best.
+    /// Moves one replica if that evens out the counts. Prefers the least evenly spread topic, then the size
+    /// that best evens out disk use.
     fn even_out_replicas(&mut self) -> bool {
         let pairs = self.unequal_pairs(|id| self.held[&id].len() as u64);
         let step = pairs.into_iter().take_while(|(difference, ..)| *difference > 1).find_map(
@@ -263,7 +263,8 @@ impl<'a> Plan<'a> {
         true
     }
 
-    /// One pass that gives partitions the replica that leads least as their preferred leader. Returns whether any has changed.
+    /// Makes the replica with the fewest leaderships each partition's preferred leader, in one pass. Returns
+    /// whether anything changed.
     fn even_out_leaders(&mut self) -> bool {
         let mut loads = loads(&self.partitions, self.racks.keys().copied());
         let mut has_changed = false;
@@ -281,7 +282,7 @@ impl<'a> Plan<'a> {
         has_changed
     }
 
-    /// Takes a leadership from a broker and gives one to another that has at least two less, through a chain of partitions.
+    /// Shifts one leadership to a broker that has at least two fewer, through a chain of partitions.
     fn pass_leadership_along(&mut self) -> bool {
         let loads = loads(&self.partitions, self.racks.keys().copied());
         for (&start, load) in &loads {

@@ -1,4 +1,4 @@
-//! What operators watch, counted: how one broker's partitions are doing, and how the cluster is.
+//! Partition and broker counts for metrics, per broker and for the cluster.
 //!
 //! Source: `ReplicaManager`'s and `ControllerMetadataMetrics`' gauges of the same names.
 
@@ -8,41 +8,36 @@ use coord_base::types::BrokerId;
 use super::image::MetadataImage;
 use crate::health::Replication;
 
-/// The partitions of one broker. All but `replicas` are about those that it leads.
+/// The partition counts of one broker. All except `replicas` cover only the partitions that it leads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BrokerCensus {
-    /// Partitions that it holds.
     pub replicas: usize,
-    /// Partitions that it leads.
     pub leaders: usize,
-    /// Some replica is not in sync; replicas that a reassignment adds do not count before it is finished.
+    /// Partitions with an out-of-sync replica, ignoring replicas that a reassignment is still adding.
     pub under_replicated: usize,
-    /// Fewer replicas are in sync than `min.insync.replicas`: producers with acks=all are refused.
+    /// Partitions whose ISR is below `min.insync.replicas`, so that acks=all produce requests are rejected.
     pub under_min_isr: usize,
-    /// One replica less in sync, and producers with acks=all are refused.
+    /// Partitions whose ISR is exactly at `min.insync.replicas`.
     pub at_min_isr: usize,
-    /// A reassignment is under way.
+    /// Partitions with a reassignment in progress.
     pub reassigning: usize,
 }
 
-/// The whole cluster.
+/// Cluster-wide broker and partition counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClusterCensus {
-    /// Brokers that take part.
+    /// Registered brokers that are not fenced.
     pub active_brokers: usize,
-    /// Brokers that are registered, and silent or stopped.
+    /// Registered brokers that are fenced.
     pub fenced_brokers: usize,
-    /// Topics.
     pub topics: usize,
-    /// Partitions of all topics.
     pub partitions: usize,
-    /// Partitions without leader.
+    /// Partitions without a leader.
     pub offline: usize,
-    /// Partitions that their first replica does not lead.
+    /// Partitions that are not led by their preferred replica.
     pub not_preferred: usize,
 }
 
-/// Counts what one broker has.
 pub fn broker_census(image: &MetadataImage, broker: BrokerId, defaults: &TopicDefaults) -> BrokerCensus {
     let mut census = BrokerCensus::default();
     for topic in image.topics() {
@@ -65,7 +60,6 @@ pub fn broker_census(image: &MetadataImage, broker: BrokerId, defaults: &TopicDe
     census
 }
 
-/// Counts what the cluster has.
 pub fn cluster_census(image: &MetadataImage) -> ClusterCensus {
     let mut census = ClusterCensus {
         topics: image.topic_count(),
@@ -127,7 +121,7 @@ mod tests {
                 partition(1, &[1, 2, 3], &[1, 2, 3], &[]),
                 partition(1, &[1, 2, 3], &[1, 2], &[]),
                 partition(1, &[2, 1, 3], &[1], &[]),
-                // All that it had before the reassignment are in sync.
+                // All replicas from before the reassignment are in sync.
                 partition(1, &[1, 2, 3], &[1, 2], &[3]),
                 partition(2, &[2, 3], &[2, 3], &[]),
                 partition(-1, &[3], &[3], &[]),

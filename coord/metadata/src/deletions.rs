@@ -1,14 +1,14 @@
-//! The ids of deleted topics: the only authority for deleting what a topic has left on a disk or in the bucket.
+//! The ids of deleted topics: the only authority for deleting a topic's data on disk or in the bucket.
 //!
-//! A topic that is merely absent from an image may be one whose records the metadata log has lost. Only the newest deletions are kept.
-//! Forgetting one is safe, because the data of an unknown topic is kept.
+//! A topic that is merely absent from an image may be one whose records the metadata log has lost. Only the
+//! newest deletions are kept. Forgetting one is safe, because the data of an unknown topic is kept.
 
 use std::collections::VecDeque;
 
 use ahash::AHashSet;
 use uuid::Uuid;
 
-/// How many deletions an image remembers. Each takes 16 bytes in a snapshot.
+/// The maximum number of deletions that an image retains. Each takes 16 bytes in a snapshot.
 pub const DELETIONS_MAX: usize = 20_000;
 
 /// A bounded set of topic ids.
@@ -28,7 +28,7 @@ impl Deletions {
         self.oldest_first.iter().copied()
     }
 
-    /// Adds an id, and forgets the oldest one if the set is full.
+    /// Adds an id, and evicts the oldest one if the set is full.
     pub(super) fn insert(&mut self, topic_id: Uuid) {
         if !self.ids.insert(topic_id) {
             return;

@@ -1,11 +1,11 @@
 //! Entries of the metadata log, and the encoding of the records in them.
 //!
-//! One *entry* of the log holds all records of one decision, so that they take effect together or not at all. Primitive types are those
-//! of [`coord_base::codec`].
+//! One *entry* of the log holds all records of one decision, so that they take effect together or not at all.
+//! Primitive types are those of [`coord_base::codec`].
 //!
 //! ```text
 //! entry          := version u8 (= 1) | list of records
-//! record         := kind u8 | version u8 (0 unless said otherwise) | body length u32 | body
+//! record         := kind u8 | version u8 (0 unless noted) | body length u32 | body
 //!
 //! kind  0 NoOp            := (empty)
 //! kind  1 Cluster         := cluster_id uuid
@@ -24,13 +24,13 @@
 //! kind 13 ResourceConfig  := resource_type u8 (Kafka's number, never 2) | resource_name string | config string
 //!                            | value optional string (absent = back to the default)
 //! kind 14 NodeDirectory   := node_id i32 | directory_id uuid (nil = removed; needs format version 2) | host string | port u16
-//! kinds 15 to 18 are about security: see `security_records`.
+//! kinds 15 to 18 are security records: see `security_records`.
 //! kind 19 Backup          := bytes of a `Backup` document; needs format version 2
 //! kind 20 DeletedTopics   := list of topic_id uuid; needs format version 3
 //! kind 21 Tenures         := list of (first_offset i64 | id i64); needs format version 3
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32 | list of replica i32 | list of in-sync replica i32
 //!
-//! Version 1 of the kinds 5, 7 and 8 is written when a partition has something that version 0 has no room for:
+//! Version 1 of the kinds 5, 7 and 8 is written when a partition has state that version 0 cannot hold:
 //! partition      := as in version 0 | list of eligible leader replica i32 | list of last known eligible leader replica i32
 //!                   | list of adding replica i32 | list of removing replica i32 | last_unclean_epoch i32 (-1 = none)
 //!
@@ -49,8 +49,8 @@
 //! RegisterBroker := as in version 2 | list of path string | cordoned.log.dirs string
 //! ```
 //!
-//! A reader refuses entry versions, kinds and record versions that it does not know: silently skipping a change would give an image
-//! that differs from everybody else's. A body must be consumed to its last byte.
+//! A reader rejects unknown entry versions, kinds and record versions: skipping a change would yield an image
+//! that differs from that of other nodes. A body must be consumed completely.
 
 use std::sync::Arc;
 
@@ -67,19 +67,19 @@ use super::record::{Kind, MetadataRecord};
 use super::security_records;
 use super::slots::Slots;
 
-/// Version of a record that holds partitions with eligible leaders and reassignments.
+/// The partition version that adds eligible leader replicas and reassignments.
 const WHOLE_PARTITION_VERSION: u8 = 1;
-/// Version of a record that also holds their damaged replicas.
+/// The partition version that adds damaged replicas.
 const DAMAGED_PARTITION_VERSION: u8 = 2;
-/// Version of a record that also holds their slots.
+/// The partition version that adds slots.
 const SLOTTED_PARTITION_VERSION: u8 = 3;
-/// Version of a registration with the number of shards.
+/// The registration version that adds the number of shards.
 const SHARDED_BROKER_VERSION: u8 = 1;
-/// Version of a record that also holds the directories of their replicas.
+/// The partition version that adds replica directories.
 const DIRECTORIES_PARTITION_VERSION: u8 = 4;
-/// Version of a registration with several directories.
+/// The registration version that adds multiple directories.
 const DIRECTORIES_BROKER_VERSION: u8 = 2;
-/// Version of a registration with the paths of its directories.
+/// The registration version that adds directory paths.
 const PATHS_BROKER_VERSION: u8 = 3;
 /// kind + version + body length
 const MIN_RECORD_BYTES: usize = 6;
@@ -87,7 +87,7 @@ const MIN_RECORD_BYTES: usize = 6;
 const MIN_PARTITION_BYTES: usize = 20;
 
 impl MetadataRecord {
-    /// The oldest version that holds everything in the record: what a single node writes, an older broker can read.
+    /// The oldest version that can hold the record, so that older brokers can read it whenever possible.
     fn version(&self) -> u8 {
         let partitions = match self {
             MetadataRecord::Topic { partitions, .. } | MetadataRecord::Partitions { partitions, .. } => {

@@ -1,7 +1,7 @@
-//! The health model: what counts as a problem of a cluster or of one node, and how it is worded.
+//! The health model: the problems that a cluster or a node can have, and their messages.
 //!
-//! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from what they can reach.
-//! Readiness and the four-letter words use [`Exclusion`].
+//! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from
+//! what they can reach. Readiness and the four-letter words use [`Exclusion`].
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -23,7 +23,7 @@ pub enum ProblemKind {
     NoController,
     /// A registered broker is fenced.
     BrokerDown,
-    /// A voter does not answer the leader, or its vote does not count.
+    /// A voter does not respond to the leader, or its vote does not count.
     VoterSilent,
     /// A node has committed metadata that the quorum has lost.
     Diverged,
@@ -52,7 +52,8 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// The kinds that the active controller can see. Each broker has a metric of its own for its coordinators.
+    /// The kinds that the active controller can see. Each broker has a metric of its own for its
+    /// coordinators.
     pub const OF_CONTROLLER: [ProblemKind; 11] = [
         Self::NoController,
         Self::BrokerDown,
@@ -89,12 +90,11 @@ impl ProblemKind {
     }
 }
 
-/// Something that makes a cluster unhealthy.
+/// A condition that makes a cluster unhealthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Its class.
     pub kind: ProblemKind,
-    /// One clause for operators.
+    /// A short description for operators.
     pub text: String,
 }
 
@@ -138,40 +138,40 @@ impl Problem {
     }
 }
 
-/// Why a node is not a working member of its cluster.
+/// The reason why a node is not a working member of its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Exclusion {
-    /// It has left the quorum, because the leader lacks entries that it has committed.
+    /// The node has left the quorum, because the leader lacks entries that the node has committed.
     #[error("this node has committed metadata that the quorum has lost: {DIVERGED_ADVICE}")]
     Diverged,
-    /// Its votes do not count.
+    /// The node's data directory differs from the registered one, so its votes do not count.
     #[error("the cluster knows this node with another data directory")]
     OtherDirectory,
     /// A controller without a leader, or a broker that reaches no other node.
     #[error("no contact with the rest of the cluster")]
     Isolated,
-    /// A broker that still serves its partitions, probably like all others.
+    /// A broker without a controller. It still serves its partitions, and other brokers are probably in the
+    /// same state.
     #[error("no contact with an active controller")]
     NoController,
 }
 
 impl Exclusion {
-    /// Whether the node still reports ready. Without a quorum, taking every broker out of service would help nobody.
+    /// Whether the node still reports ready. Without a quorum, taking every broker out of service would not
+    /// help.
     pub fn stays_ready(self) -> bool {
         self == Exclusion::NoController
     }
 }
 
-/// The replicas of one partition, counted.
+/// The replica counts of one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Replication {
-    /// Whether it has a leader.
     pub has_leader: bool,
-    /// All replicas.
     pub replicas: usize,
-    /// Those of them that a reassignment is adding.
+    /// The number of `replicas` that a reassignment is adding.
     pub adding: usize,
-    /// Whether the partition needs those to survive the loss of a node; see [`is_growing`].
+    /// Whether the partition needs the added replicas to survive the loss of a node; see [`is_growing`].
     pub is_growing: bool,
     /// The size of the ISR.
     pub in_sync: usize,
@@ -182,7 +182,6 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Of a partition in the metadata.
     pub fn of(state: &PartitionImage, min_insync_replicas: usize, format: FormatVersion) -> Replication {
         Replication {
             has_leader: state.leader.is_some(),
@@ -195,8 +194,8 @@ impl Replication {
         }
     }
 
-    /// The size of the ISR that the leader requires. Replicas that are being added count only in format version 1, where the
-    /// controller may be of a release that keeps eligible leaders on that assumption.
+    /// The size of the ISR that the leader requires. Replicas that are being added count only in format
+    /// version 1, where the controller may be of a release that keeps eligible leaders on that assumption.
     pub fn effective_min_insync_replicas(self) -> usize {
         let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
         self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
@@ -215,24 +214,25 @@ impl Replication {
     }
 }
 
-/// Whether a reassignment that removes `removing` replicas is one by which an internal topic grows with the cluster.
+/// Whether a reassignment that removes `removing` replicas is the automatic growth of an internal topic.
 pub fn is_growing(topic: &str, removing: usize) -> bool {
     is_internal(topic) && removing == 0
 }
 
-/// How many partitions have each problem.
+/// The number of partitions with each problem.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PartitionProblems {
-    /// They have no leader.
+    /// Partitions without a leader.
     pub offline: usize,
-    /// A replica is not in sync, other than one that a reassignment is adding to a topic of users.
+    /// Partitions with an out-of-sync replica. Replicas that are being added count only for a growing
+    /// internal topic.
     pub under_replicated: usize,
-    /// They reject writes with `acks=all`.
+    /// Partitions that reject writes with `acks=all`.
     pub under_min_isr: usize,
 }
 
 impl PartitionProblems {
-    /// Of a topic in the metadata.
+    /// Counts the problems of a topic's partitions.
     pub fn of_topic(
         topic: &TopicImage,
         defaults: &TopicDefaults,
@@ -247,7 +247,6 @@ impl PartitionProblems {
         problems
     }
 
-    /// Whether there is any.
     pub fn is_any(self) -> bool {
         self != PartitionProblems::default()
     }
@@ -264,17 +263,16 @@ impl AddAssign for PartitionProblems {
 /// A member of the metadata quorum, as its leader sees it.
 #[derive(Debug, Clone, Copy)]
 pub struct Member {
-    /// The node id.
     pub id: i32,
     /// Whether it is a voter or an observer.
     pub is_voter: bool,
-    /// Whether the leader has heard from it recently.
+    /// Whether the member has responded to the leader recently.
     pub is_responding: bool,
     /// Whether it has committed entries that the leader lacks.
     pub has_diverged: bool,
 }
 
-/// What is known about a cluster at one moment.
+/// The observed state of a cluster at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Observation {
     /// The quorum has no leader.
@@ -283,14 +281,14 @@ pub struct Observation {
     pub brokers_down: Vec<i32>,
     /// Empty if the leader did not describe the quorum.
     pub members: Vec<Member>,
-    /// Of all topics.
+    /// The totals over all topics.
     pub partitions: PartitionProblems,
-    /// What brokers report about themselves.
+    /// The problems that brokers report about themselves.
     pub reported: Vec<Problem>,
 }
 
 impl Observation {
-    /// The part that the metadata shows.
+    /// Builds the part of an observation that the metadata provides.
     pub fn of_metadata<'a>(
         brokers: impl Iterator<Item = &'a BrokerRegistration>,
         topics: impl Iterator<Item = &'a TopicImage>,
@@ -342,7 +340,8 @@ impl Observation {
         for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding && is_running(&voter.id)) {
             add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
         }
-        // A running observer counts although it does not respond for a moment after each election and membership change.
+        // A running observer counts although it does not respond for a moment after each election and
+        // membership change.
         let observers = self.members.iter().filter(|member| !member.is_voter && is_running(&member.id));
         let observer = observers.min_by_key(|member| !member.is_responding);
         if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {
@@ -369,8 +368,8 @@ impl Observation {
         problems
     }
 
-    /// A caveat about a cluster of several nodes whose quorum is too small to survive a failure. Small clusters are set up that way
-    /// on purpose, so it is not a problem.
+    /// A caveat about a cluster of several nodes whose quorum is too small to survive a failure. Small
+    /// clusters are set up that way on purpose, so it is not a problem.
     pub fn caveat(&self) -> Option<&'static str> {
         (self.members.len() > 1 && self.voters().count() < 3).then_some(
             "with fewer than three voters, the metadata quorum does not survive the failure of a voter",
@@ -390,7 +389,7 @@ fn counted(count: usize, noun: &str) -> String {
 mod tests {
     use super::*;
 
-    /// `V` is a voter and `O` an observer; lower case is silent. Ids start at 1.
+    /// `V` is a voter and `O` an observer; lowercase means unresponsive. Ids start at 1.
     fn kinds(members: &str, brokers_down: &[i32]) -> Vec<ProblemKind> {
         let member = |(id, code): (i32, char)| Member {
             id,

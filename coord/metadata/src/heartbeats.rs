@@ -1,4 +1,4 @@
-//! Which brokers have fallen silent, and whose disks are full: known to the active controller only, and forgotten with it.
+//! Broker sessions and full disks. This state exists only in the memory of the active controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +9,15 @@ use uuid::Uuid;
 use super::image::MetadataImage;
 use super::partition::PartitionImage;
 
-/// For so long nobody has to have listened at a broker's address before it counts as gone.
+/// The time for which a broker's address must have no listener before the broker counts as down.
 const GONE_MS: i64 = 200;
 
-/// The directories that take no appends because their disk is full, by broker.
+/// The directories that reject appends because their disk is full, by broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FullDisks(BTreeMap<BrokerId, Vec<Uuid>>);
 
 impl FullDisks {
-    /// Replaces what is known of a broker.
+    /// Replaces the full directories of a broker.
     pub fn set(&mut self, broker: BrokerId, directories: &[Uuid]) {
         match directories {
             [] => self.0.remove(&broker),
@@ -36,7 +36,8 @@ impl FullDisks {
     }
 }
 
-/// When each broker was last heard of. A new active controller gives everybody a whole session, because it does not know what its predecessor heard.
+/// The time of the last contact with each broker. A new active controller grants every broker a full session,
+/// because it does not know the heartbeats that its predecessor received.
 #[derive(Debug, Clone, Default)]
 pub struct BrokerSessions {
     began_ms: MonotonicMs,
@@ -45,45 +46,47 @@ pub struct BrokerSessions {
 }
 
 impl BrokerSessions {
-    /// Nobody has been heard of yet; all sessions begin now.
+    /// Starts all sessions at `now_ms`.
     pub fn new(now_ms: MonotonicMs) -> Self {
         BrokerSessions { began_ms: now_ms, heard_ms: BTreeMap::new(), full: FullDisks::default() }
     }
 
-    /// A broker has said which of its directories are on full disks.
+    /// Records the directories that a broker reports as full.
     pub fn note_disks(&mut self, broker: BrokerId, full: &[Uuid]) {
         self.full.set(broker, full);
     }
 
-    /// Forgets the disks of brokers that have been silent for `session_ms`: only a heartbeat would clear the mark.
+    /// Clears the full disks of brokers without contact for `session_ms`. Otherwise only a heartbeat would
+    /// clear them.
     pub fn forget_silent_disks(&mut self, session_ms: i64, now_ms: MonotonicMs) {
         self.full
             .0
             .retain(|id, _| self.heard_ms.get(id).is_some_and(|heard_ms| now_ms - *heard_ms <= session_ms));
     }
 
-    /// The disks that take nothing: their replicas should not lead.
+    /// The full disks, whose replicas should not lead.
     pub fn full(&self) -> &FullDisks {
         &self.full
     }
 
-    /// Since when a broker is silent.
+    /// The last contact with a broker, or the start of tracking if there was none.
     fn silent_since_ms(&self, broker: BrokerId) -> MonotonicMs {
         self.heard_ms.get(&broker).copied().unwrap_or(self.began_ms)
     }
 
-    /// The controller itself stood still, and so did not hear: all sessions begin anew.
+    /// Restarts all sessions, after the controller itself has stalled and missed heartbeats.
     pub fn begin_anew(&mut self, now_ms: MonotonicMs) {
         *self = BrokerSessions::new(now_ms);
     }
 
-    /// A broker has registered or sent a heartbeat.
+    /// Extends the session of a broker that has registered or sent a heartbeat.
     pub fn heard(&mut self, broker: BrokerId, now_ms: MonotonicMs) {
         self.heard_ms.insert(broker, now_ms);
     }
 
-    /// A heartbeat has come, and is about to be decided on: whoever it lets take part has been heard of by then, and how long the decision takes to be committed is not
-    /// silence. What an earlier process of the broker says does not count.
+    /// Extends a session on receipt of a heartbeat, unless its broker epoch is stale. Called before the
+    /// decision, so that a broker that it unfences already has a fresh session while the decision is being
+    /// committed.
     pub fn heard_from(
         &mut self,
         image: &MetadataImage,
@@ -96,8 +99,8 @@ impl BrokerSessions {
         }
     }
 
-    /// Brokers that take part and have not been heard of for `session_ms` (`broker.session.timeout.ms`): to be fenced, the most silent one first, each by a decision of its
-    /// own.
+    /// The unfenced brokers without contact for `session_ms` (`broker.session.timeout.ms`), oldest contact
+    /// first. The caller fences each in a separate decision.
     pub fn expired(
         &self,
         image: &MetadataImage,
@@ -114,8 +117,9 @@ impl BrokerSessions {
         expired
     }
 
-    /// Brokers that take part although nobody listens where they were: `gone` says since when. A process that ends takes its listener with it, so they are
-    /// fenced without waiting for the session to end, unless they have been heard of since.
+    /// The unfenced brokers whose address has had no listener since the time in `down_since`, and that have
+    /// made no contact since. Their process has exited, so they are fenced without waiting for the session
+    /// timeout.
     pub fn left(
         &self,
         image: &MetadataImage,
@@ -136,7 +140,7 @@ impl BrokerSessions {
         left
     }
 
-    /// When the next broker expires if nobody is heard of before.
+    /// The time at which the next session expires, absent further heartbeats.
     pub fn next_expiry_ms(&self, image: &MetadataImage, session_ms: i64) -> Option<MonotonicMs> {
         let active = image.brokers().filter(|broker| !broker.fenced);
         active.map(|broker| self.silent_since_ms(broker.id) + session_ms + 1).min()

@@ -1,9 +1,10 @@
-//! What the cluster knows: a function of the records replayed so far, and of nothing else.
+//! The metadata image: a pure function of the records replayed so far.
 //!
-//! Every shard holds its own image and replays into it. Lookups by topic id or name are one or two hash lookups; names are also kept in
-//! order, for answers in pages. Topics are shared (`Arc`) between copies of an image, so that a copy costs one pointer per topic and a
-//! change copies only the topic that it touches; replaying into an image that nobody else holds copies nothing. The state of a partition is shared with
-//! the record that it came from, so the images of a node's shards hold it once.
+//! Every shard replays into its own image. A lookup by topic id or name takes one or two hash lookups; names
+//! are also kept sorted for paginated responses. Clones of an image share their topics (`Arc`), so a clone
+//! costs one pointer per topic, a change copies only the affected topic, and replaying into an unshared image
+//! copies nothing. A partition's state is shared with the record that it came from, so all shards of a node
+//! hold one copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use super::log_dirs::{LogDirs, PRIMARY_DIRECTORY};
 use super::partition::PartitionImage;
 use super::record::MetadataRecord;
 
-/// Where clients reach a broker.
+/// An advertised listener of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name, e.g. `PLAINTEXT`.
@@ -33,7 +34,7 @@ pub struct Endpoint {
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// Kafka's number of the security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Kafka's security protocol id: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
@@ -44,7 +45,7 @@ pub struct BrokerRegistration {
     pub id: BrokerId,
     /// New for every start of the process.
     pub incarnation_id: Uuid,
-    /// Grows with every registration in the cluster: the offset of the record that registered the broker.
+    /// The offset of the registration record, so it increases with every registration in the cluster.
     pub broker_epoch: i64,
     /// A fenced broker leads nothing and is not shown to clients.
     pub fenced: bool,
@@ -52,38 +53,37 @@ pub struct BrokerRegistration {
     pub rack: Option<String>,
     /// One for each listener that clients may use.
     pub endpoints: Vec<Endpoint>,
-    /// Its number of shards; 0 if it registered in format version 1.
+    /// The number of shards; 0 if the broker registered in format version 1.
     pub shards: usize,
-    /// Its data directories; only the primary one if it registered in format version 1.
+    /// The data directories; only the primary one if the broker registered in format version 1.
     pub log_dirs: LogDirs,
 }
 
 impl BrokerRegistration {
-    /// The address under the listener of this name.
+    /// The endpoint of the named listener.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.listener == listener)
     }
 }
 
-/// The directory of a node's data (KIP-853): who votes with another one has lost what it has promised.
+/// A node's data directory id (KIP-853). A voter with a different id has lost its votes and acknowledged
+/// entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeDirectory {
     /// `node.id`
     pub id: BrokerId,
-    /// Drawn when the directory was set up.
+    /// Generated randomly when the directory was initialized.
     pub directory: Uuid,
-    /// Where the node's internal listener is.
+    /// The host of the node's internal listener.
     pub host: String,
-    /// Its port.
     pub port: u16,
 }
 
-/// One topic.
+/// The metadata of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
-    /// The topic's id, unique for ever: a topic that is created again under the same name has another one.
+    /// Never reused: a topic that is recreated under the same name gets a new id.
     pub id: Uuid,
-    /// The topic's name.
     pub name: Arc<str>,
     /// Partitions by index, without gaps.
     pub partitions: Vec<Arc<PartitionImage>>,
@@ -92,7 +92,6 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
-    /// One partition's state.
     pub fn partition(&self, partition: PartitionId) -> Option<&PartitionImage> {
         self.partitions.get(usize::try_from(partition.0).ok()?).map(Arc::as_ref)
     }
@@ -102,12 +101,12 @@ impl TopicImage {
         names::is_internal(&self.name)
     }
 
-    /// Whether it has `remote.storage.enable`.
+    /// Whether `remote.storage.enable` is set.
     pub fn is_tiered(&self) -> bool {
         coord_base::config::is_true(&self.configs, "remote.storage.enable")
     }
 
-    /// Whether its new records go to the bucket.
+    /// Whether new records are uploaded to the bucket.
     pub fn is_uploaded(&self) -> bool {
         self.is_tiered() && !coord_base::config::is_true(&self.configs, "remote.log.copy.disable")
     }
@@ -118,7 +117,8 @@ impl TopicImage {
     }
 }
 
-/// A record that does not fit the image: the log is not the one that the image came from, or was written by faulty code.
+/// A record that is inconsistent with the image: the image came from a different log, or faulty code wrote
+/// the record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("cannot apply metadata record {record} at offset {offset}: {problem}")]
 pub struct ReplayError {
@@ -126,11 +126,10 @@ pub struct ReplayError {
     pub record: &'static str,
     /// The record's offset in the metadata log.
     pub offset: i64,
-    /// What does not fit.
     pub problem: String,
 }
 
-/// Everything that the cluster's metadata log says.
+/// The cluster's metadata as of some offset of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MetadataImage {
     cluster_id: Uuid,
@@ -139,11 +138,11 @@ pub struct MetadataImage {
     topics: AHashMap<Uuid, Arc<TopicImage>>,
     topic_ids: AHashMap<Arc<str>, Uuid>,
     topic_names: BTreeSet<Arc<str>>,
-    /// Names that contain `.` or `_`, in the form in which they collide.
+    /// Topic names that contain `.` or `_`, by collision key.
     collisions: AHashMap<String, Arc<str>>,
     partition_count: usize,
     features: BTreeMap<String, i16>,
-    /// Of resources that are no topics; a resource without configs has no entry.
+    /// The configs of resources other than topics. A resource without configs has no entry.
     resource_configs: BTreeMap<(ConfigResourceType, String), BTreeMap<String, String>>,
     /// Shared between copies of an image, like topics.
     security: Arc<SecurityImage>,
@@ -155,16 +154,12 @@ pub struct MetadataImage {
     next_offset: i64,
 }
 
-/// Who may do what.
+/// The cluster's ACLs, SCRAM credentials, quotas and delegation tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SecurityImage {
-    /// Access control lists.
     pub acls: Acls,
-    /// The users of SCRAM.
     pub credentials: Credentials,
-    /// The quotas of clients.
     pub quotas: Quotas,
-    /// Delegation tokens.
     pub tokens: Tokens,
 }
 
@@ -186,7 +181,7 @@ impl MetadataImage {
         self.next_offset
     }
 
-    /// The first producer id that has not been handed to any broker.
+    /// The first producer id that has not been allocated to any broker.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }
@@ -196,7 +191,6 @@ impl MetadataImage {
         self.brokers.values()
     }
 
-    /// One broker's registration.
     pub fn broker(&self, id: BrokerId) -> Option<&BrokerRegistration> {
         self.brokers.get(&id)
     }
@@ -206,7 +200,7 @@ impl MetadataImage {
         self.nodes.values()
     }
 
-    /// Where a node keeps its data, if it has said so.
+    /// A node's data directory and address, if it has registered them.
     pub fn node(&self, id: BrokerId) -> Option<&NodeDirectory> {
         self.nodes.get(&id)
     }
@@ -222,7 +216,7 @@ impl MetadataImage {
             || self.brokers.get(&id).is_some_and(|broker| broker.log_dirs.online.contains(&directory))
     }
 
-    /// Whether the replica on broker `id` can take part in replication.
+    /// Whether the replica on broker `id` can lead or follow.
     pub fn is_replica_available(&self, state: &PartitionImage, id: BrokerId) -> bool {
         self.is_active(id) && !state.is_suspended(id) && self.has_directory(id, state.directory_of(id))
     }
@@ -237,8 +231,8 @@ impl MetadataImage {
         FormatVersion::from_level(self.features.get(FORMAT_VERSION).copied().unwrap_or(0))
     }
 
-    /// Configs that were set on a broker (by its id, or for all brokers under the empty name), or on a group. Those of a topic are in its
-    /// [`TopicImage`].
+    /// Configs that were set on a broker (by its id, or for all brokers under the empty name), or on a group.
+    /// Those of a topic are in its [`TopicImage`].
     pub fn resource_configs(&self, kind: ConfigResourceType, name: &str) -> &BTreeMap<String, String> {
         self.resource_configs.get(&(kind, name.to_owned())).unwrap_or(&NO_CONFIGS)
     }
@@ -263,7 +257,7 @@ impl MetadataImage {
             .map_while(move |((kind, name), configs)| (*kind == wanted).then_some((name.as_str(), configs)))
     }
 
-    /// Who may do what. The same pointer means that nothing has changed.
+    /// The security metadata. An unchanged pointer means that nothing has changed.
     pub fn security(&self) -> &Arc<SecurityImage> {
         &self.security
     }
@@ -278,7 +272,6 @@ impl MetadataImage {
         self.backup.as_ref()?.restoring.as_ref()
     }
 
-    /// The number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
@@ -293,24 +286,23 @@ impl MetadataImage {
         self.topic_names.iter().map(|name| self.named(name))
     }
 
-    /// Topics in the order of their names, from the first whose name is not below `name`.
+    /// Topics in name order, starting at `name`.
     pub fn topics_from<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         let bounds = (std::ops::Bound::Included(name), std::ops::Bound::Unbounded);
         self.topic_names.range::<str, _>(bounds).map(|name| self.named(name))
     }
 
-    /// A topic by its name.
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topic_by_id(*self.topic_ids.get(name)?)
     }
 
-    /// A topic by its id.
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.topics.get(&id)
     }
 
-    /// Whether the metadata has recorded a deletion of this topic. A topic that is neither deleted nor in the image is unknown, and its data
-    /// must be kept. Before format version 3, snapshots omit deletions, so nodes may differ in which ones they know.
+    /// Whether the metadata has recorded a deletion of this topic. A topic that is neither deleted nor in the
+    /// image is unknown, and its data must be kept. Before format version 3, snapshots omit deletions, so
+    /// nodes may differ in which ones they know.
     pub fn is_deleted(&self, topic_id: Uuid) -> bool {
         self.deletions.contains(topic_id)
     }
@@ -330,7 +322,8 @@ impl MetadataImage {
         self.lineage.lacks(self.next_offset, &earlier.lineage, earlier.next_offset)
     }
 
-    /// Keeps the deletions of the image that this snapshot replaces, if the snapshot's format cannot hold them.
+    /// Keeps the deletions of the image that this snapshot replaces, if the snapshot's format cannot hold
+    /// them.
     pub fn inherit_deletions(&mut self, earlier: &MetadataImage) {
         if self.format_version() < FormatVersion::V3 {
             self.add_deletions(earlier.deleted_topics());
@@ -352,8 +345,8 @@ impl MetadataImage {
         records.iter().try_for_each(|record| self.replay(record))
     }
 
-    /// Applies one record; the only way in which an image changes. After an error the image is unchanged by this record, but is not
-    /// what the log's author had: stop.
+    /// Applies one record. On an error the record has no effect, but the image differs from that of the log's
+    /// writer, so the caller must stop.
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         self.apply(record).map_err(|problem| ReplayError {
             record: record.name(),
@@ -563,7 +556,8 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Removes a topic without recording a deletion, from an image that a snapshot is about to replace. Returns whether it existed.
+    /// Removes a topic without recording a deletion, from an image that a snapshot is about to replace.
+    /// Returns whether it existed.
     pub fn forget_topic(&mut self, id: Uuid) -> bool {
         let Some(topic) = self.topics.remove(&id) else { return false };
         self.topic_ids.remove(&topic.name);

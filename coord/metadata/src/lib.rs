@@ -1,19 +1,20 @@
 //! The cluster's metadata: an image that is a function of a log of records.
 //!
-//! - [`image`]: [`MetadataImage`], what is known; changed by `replay` alone;
-//! - [`partition`]: [`PartitionImage`], one partition's state, and the rules by which leader and in-sync replicas change;
+//! - [`image`]: [`MetadataImage`], the current state, which only `replay` changes;
+//! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
 //! - [`deletions`]: the ids of deleted topics; [`lineage`]: the controllers that have written the records;
-//! - [`record`]: [`MetadataRecord`], what can change, and the table of its kinds;
-//! - [`entry`]: what the log holds, byte by byte;
+//! - [`record`]: [`MetadataRecord`], and the table of record types;
+//! - [`entry`]: the binary format of log entries;
 //! - [`decide`]: pure functions from (image, command) to (records, reply);
-//! - `security_records`: the bytes of records about security;
-//! - [`heartbeats`]: which brokers have fallen silent;
-//! - [`census`]: how many partitions are well, for metrics;
-//! - [`snapshot`]: an image as the shortest list of records that gives it;
-//! - [`health`]: what counts as a problem of a cluster or a node;
-//! - [`placement`]: which brokers hold a new partition; [`log_dirs`] and [`slots`]: which of their directories and shards;
+//! - `security_records`: the encoding of security records;
+//! - [`heartbeats`]: broker sessions and their expiration;
+//! - [`stats`]: partition and broker counts for metrics;
+//! - [`snapshot`]: the shortest list of records that reproduces an image;
+//! - [`health`]: the health criteria for clusters and nodes;
+//! - [`placement`]: the assignment of new replicas to brokers; [`log_dirs`] and [`slots`]: to directories and
+//!   shards;
 //! - [`cordon`]: directories that get no new replicas;
-//! - [`balance`]: where existing replicas should move.
+//! - [`balance`]: rebalancing plans for existing replicas.
 
 mod backup;
 pub mod balance;

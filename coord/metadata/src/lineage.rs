@@ -1,17 +1,18 @@
-//! Which controllers have written the metadata. It shows whether a snapshot continues a node's history, when no entries are left to
-//! compare. Raft's terms do not: after a rollback, two histories can use the same ones.
+//! The sequence of controllers that have written the metadata. It shows whether a snapshot continues a node's
+//! history when no entries are left to compare. Raft's terms cannot show that: after a rollback, two
+//! histories can use the same terms.
 
 use std::collections::VecDeque;
 
-/// How many tenures an image remembers. Each takes 16 bytes in a snapshot.
+/// The maximum number of tenures that an image retains. Each takes 16 bytes in a snapshot.
 const TENURES_MAX: usize = 1_000;
 
 /// The records that one active controller has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tenure {
-    /// The metadata offset of the first one.
+    /// The metadata offset of the first record.
     pub first_offset: i64,
-    /// Random.
+    /// A random id that distinguishes tenures with the same offset.
     pub id: i64,
 }
 
@@ -31,7 +32,8 @@ impl Lineage {
         self.0.push_back(tenure);
     }
 
-    /// Whether this history, which ends at `end`, is known to lack records of the one that ends at `earlier_end`.
+    /// Whether this history, which ends at `end`, is known to lack records of the one that ends at
+    /// `earlier_end`.
     pub(super) fn lacks(&self, end: i64, earlier: &Lineage, earlier_end: i64) -> bool {
         let Some(last) = earlier.0.back() else { return false };
         match self.0.iter().position(|tenure| tenure == last) {

@@ -1,7 +1,7 @@
-//! The data directories of a broker, and which of them holds a replica.
+//! The data directories of a broker, and the directory of each replica.
 //!
-//! A shard lives on one directory. Shards are assigned to the online directories in turn, and a replica's slot selects one among the shards of its
-//! directory. Adding or losing a directory therefore moves no replica.
+//! A shard lives on one directory. Shards are assigned to the online directories round-robin, and a replica's
+//! slot selects one of its directory's shards. Adding or losing a directory therefore moves no replica.
 
 use coord_base::types::BrokerId;
 use storage::TopicIdPartition;
@@ -16,11 +16,12 @@ pub const PRIMARY_DIRECTORY: Uuid = Uuid::nil();
 /// The directories of a broker. The primary one has no id here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogDirs {
-    /// Those in use, in the order in which they get shards.
+    /// The directories in use, in the order in which they get shards.
     pub online: Vec<Uuid>,
-    /// Those that have failed or are missing, but may return with their data.
+    /// The directories that have failed or are missing, but may return with their data.
     pub offline: Vec<Uuid>,
-    /// The absolute paths of the online directories by position, followed by those of the offline ones. Empty if they are not known.
+    /// The absolute paths of the online directories by position, followed by those of the offline ones. Empty
+    /// if they are not known.
     pub paths: Vec<String>,
     /// The broker's static `cordoned.log.dirs`, with absolute paths.
     pub cordoned: String,
@@ -55,7 +56,7 @@ impl LogDirs {
         self.position(directory).is_none() && !self.offline.contains(&directory)
     }
 
-    /// How many of the broker's `shards` live on the directory at `position`.
+    /// The number of the broker's `shards` that live on the directory at `position`.
     pub fn shards_at(&self, position: usize, shards: usize) -> usize {
         shards.saturating_sub(position).div_ceil(self.count()).max(1)
     }
@@ -65,7 +66,8 @@ impl LogDirs {
         (shard % self.count(), shard / self.count())
     }
 
-    /// The shard that owns the replica on `broker`. For one in an offline directory, a shard that can say that it has no such log.
+    /// The shard that owns the replica on `broker`. For a replica in an offline directory, returns a shard
+    /// that can report the log as missing.
     #[inline]
     pub fn owner(
         &self,
@@ -82,10 +84,9 @@ impl LogDirs {
     }
 }
 
-/// Where a broker keeps its replica of a partition.
+/// The location of a partition's replica on one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaDirectory {
-    /// The broker.
     pub broker: BrokerId,
     /// The directory with the replica's data.
     pub directory: Uuid,

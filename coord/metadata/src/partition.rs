@@ -1,9 +1,10 @@
 //! The state of one partition, and the rules by which the controller changes it.
 //!
-//! Every function here takes the state as it is and returns the state that a
-//! [`PartitionChange`](super::record::MetadataRecord::PartitionChange) record would install: one partition epoch later, and one leader epoch later if
-//! the leader changed. The promise behind them (KIP-966, Kafka's `PartitionChangeBuilder`): whoever is in the in-sync replicas or among the
-//! eligible leader replicas has every committed record on its disk, so an election among them loses nothing.
+//! Each transition returns the state that a
+//! [`PartitionChange`](super::record::MetadataRecord::PartitionChange) record would install, with the next
+//! partition epoch, and the next leader epoch if the leader changed. They maintain one invariant (KIP-966,
+//! Kafka's `PartitionChangeBuilder`): every member of the ISR and every eligible leader replica has all
+//! committed records on disk, so an election among them loses nothing.
 
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, LeaderEpoch};
@@ -19,41 +20,43 @@ use super::slots::Slots;
 pub struct PartitionImage {
     /// The leading broker, or [`BrokerId::NONE`].
     pub leader: BrokerId,
-    /// Grows by one with each new leader, and when a replica goes for good.
+    /// Incremented when the leader changes, and when a replica is removed, suspended or resumed.
     pub leader_epoch: LeaderEpoch,
-    /// Grows by one with each change of this partition.
+    /// Incremented with each change of this partition.
     pub partition_epoch: i32,
     /// Brokers that hold the partition; the first is the preferred leader.
     pub replicas: Box<[BrokerId]>,
     /// The replicas that have everything which was acknowledged with acks=all.
     pub in_sync_replicas: Box<[BrokerId]>,
-    /// Replicas that left the in-sync replicas while those were fewer than `min.insync.replicas`: nothing was committed without them since (KIP-966).
+    /// Replicas that left the ISR when that put or kept it below `min.insync.replicas`, so nothing has been
+    /// committed without them (KIP-966).
     pub eligible_leader_replicas: Box<[BrokerId]>,
-    /// Replicas that were eligible until they lost data; only an unclean election looks at them (KIP-966).
+    /// Replicas that were eligible until they lost data. Only an unclean election considers them (KIP-966).
     pub last_known_eligible_leader_replicas: Box<[BrokerId]>,
     /// Replicas that a reassignment adds (KIP-455); part of `replicas`.
     pub adding_replicas: Box<[BrokerId]>,
-    /// Replicas that a reassignment removes in the end (KIP-455); part of `replicas` until then.
+    /// Replicas that a reassignment removes on completion (KIP-455); part of `replicas` until then.
     pub removing_replicas: Box<[BrokerId]>,
-    /// The latest leader epoch that began with an unclean election, or [`LeaderEpoch::UNKNOWN`]: a replica whose high watermark is of an earlier
-    /// epoch may have to give up records below it.
+    /// The latest leader epoch that began with an unclean election, or [`LeaderEpoch::UNKNOWN`]. A replica
+    /// whose high watermark dates from an earlier epoch may have to truncate below it.
     pub last_unclean_epoch: LeaderEpoch,
-    /// Replicas that lack some of their records until they are repaired. They are in the ISR only if no intact replica is.
+    /// Replicas that lack some of their records until they are repaired. They are in the ISR only if no
+    /// intact replica is.
     pub damaged_replicas: Box<[BrokerId]>,
-    /// Which shard owns each replica. `None` if the partition was created in format version 1.
+    /// Selects the shard of each replica. `None` if the partition was created in format version 1.
     pub slots: Option<Slots>,
-    /// The replicas that are not simply in the primary directory of their broker.
+    /// The replicas that are suspended or outside their broker's primary directory.
     pub directories: Box<[ReplicaDirectory]>,
 }
 
-/// What a broker knows about the integrity of its replica.
+/// The integrity of a replica, as its broker reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaCondition {
     /// No damage is known.
     Intact,
-    /// It lacks records, and knows which.
+    /// The replica lacks a known set of records.
     Damaged,
-    /// It may lack the end of its log, and would not notice.
+    /// The replica may lack the end of its log, and cannot detect that.
     Incomplete,
 }
 
@@ -77,12 +80,12 @@ impl PartitionImage {
         }
     }
 
-    /// Whether a reassignment is under way.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// How many replicas it has apart from those that a reassignment is adding. `min.insync.replicas` is capped at this.
+    /// The replica count without those that a reassignment is adding. `min.insync.replicas` is capped at
+    /// this.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len() - self.adding_replicas.len()
     }
@@ -104,12 +107,12 @@ impl PartitionImage {
             && (rules.has_directory)(broker, self.directory_of(broker))
     }
 
-    /// The replicas that the partition shall have once its reassignment is finished.
+    /// The replicas after the current reassignment completes.
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         self.replicas.iter().copied().filter(|id| !self.removing_replicas.contains(id)).collect()
     }
 
-    /// The state in which `broker` is neither leader nor in sync, after it was fenced or is about to stop; `None` if it is neither already.
+    /// Removes a fenced or stopping `broker` from the leadership and the ISR. `None` if it is in neither.
     pub fn without(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         if self.leader != broker && !self.in_sync_replicas.contains(&broker) {
             return None;
@@ -121,8 +124,8 @@ impl PartitionImage {
         )
     }
 
-    /// The state after `broker` has come up without the data that it had: it can vouch for nothing, not even as an eligible leader. `None` if nobody
-    /// counted on it.
+    /// Removes `broker`, which has lost its data, from the ISR and the eligible leader replicas. `None` if it
+    /// is in neither.
     pub fn without_data_of(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let change = Change {
             in_sync_replicas: except(&self.in_sync_replicas, broker),
@@ -145,7 +148,7 @@ impl PartitionImage {
         };
         let mut change =
             Change { damaged: self.replicas.iter().copied().filter(is_damaged).collect(), ..self.change() };
-        // The only replica goes on leading, and refuses clients until an operator accepts the loss.
+        // A sole replica remains the leader, and rejects clients until an operator accepts the loss.
         if condition == ReplicaCondition::Incomplete
             && self.replicas.len() > 1
             && self.replicas.contains(&broker)
@@ -164,8 +167,8 @@ impl PartitionImage {
         complete.peek().is_some() && complete.all(|id| self.damaged_replicas.contains(id))
     }
 
-    /// The state after a leader's proposal of in-sync replicas (AlterPartition, KIP-497): accepted only from the leader, and only if nothing
-    /// has changed since the state that the leader proposes to change.
+    /// Applies an ISR proposal (AlterPartition, KIP-497). It must come from the leader and be based on the
+    /// current epochs.
     pub fn with_in_sync_replicas(
         &self,
         proposal: &InSyncProposal<'_>,
@@ -213,20 +216,20 @@ impl PartitionImage {
         Ok(())
     }
 
-    /// The state with a leader, if there is none or a damaged one, and somebody else may lead; with `unclean` also somebody who may lack committed records. `None` if
-    /// there is nothing to change.
+    /// Elects a leader if there is none or it is damaged. `unclean` also admits replicas that may lack
+    /// committed records. `None` if the leader does not change.
     pub fn elected(&self, rules: &PartitionRules<'_>, unclean: bool) -> Option<PartitionImage> {
         if self.leader.is_some() && !self.damaged_replicas.contains(&self.leader) {
             return None;
         }
-        // A suspended replica returns in a moment.
+        // A suspended replica resumes shortly, so it must not cause an unclean election.
         let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (rules.is_active)(id));
         let change = Change { may_be_unclean: unclean && !awaits_move, ..self.change() };
         self.next(change, rules, BrokerId::NONE)
             .filter(|next| next.leader.is_some() && next.leader != self.leader)
     }
 
-    /// The state in which the first replica leads (preferred election); `None` if it does already or cannot without loss.
+    /// Elects the preferred replica. `None` if it already leads, or is unavailable or outside the ISR.
     pub fn with_preferred_leader(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let preferred = *self.replicas.first()?;
         let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, rules);
@@ -234,7 +237,8 @@ impl PartitionImage {
         if self.leader != preferred && can_lead { self.next(change, rules, BrokerId::NONE) } else { None }
     }
 
-    /// The state in which the leader is not on a full disk; `None` if that is so already, or if nobody else can lead without loss.
+    /// Moves leadership off a full disk. `None` if the leader's disk is not full, or no other ISR member can
+    /// lead.
     pub fn led_elsewhere(&self, full: &FullDisks, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         let can_lead = |id: &BrokerId| {
             !full.holds(self, *id) && self.in_sync_replicas.contains(id) && self.is_available(*id, rules)
@@ -243,7 +247,8 @@ impl PartitionImage {
         self.next(Change { wants_leader: Some(other), ..self.change() }, rules, BrokerId::NONE)
     }
 
-    /// The state in which a replica is as `replica` says. It begins a leader epoch, because a replica that was suspended has forgotten the current one.
+    /// Sets a replica's directory and suspension. Starts a new leader epoch, because a suspended replica has
+    /// lost its state for the current one.
     pub fn with_directory(&self, replica: ReplicaDirectory, rules: &PartitionRules<'_>) -> PartitionImage {
         let mut moved = self.clone();
         moved.set_directory(replica);
@@ -255,13 +260,14 @@ impl PartitionImage {
         PartitionImage { leader_epoch: LeaderEpoch(self.leader_epoch.0 + 1), ..next }
     }
 
-    /// The state after the rules have changed: the partition's eligible leader replicas follow, and its leader hears of it.
+    /// Recomputes the eligible leader replicas after the rules have changed, and raises the partition epoch
+    /// to notify the leader.
     pub fn under_other_rules(&self, rules: &PartitionRules<'_>) -> PartitionImage {
         self.next(self.change(), rules, BrokerId::NONE).expect("a change of rules counts as a change")
     }
 
-    /// The first state of a reassignment to `target` (KIP-455): the new replicas are added beside the old ones, which go when all of
-    /// `target` are in sync. `None` if the partition is there already.
+    /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
+    /// once all of `target` are in sync. `None` if the replicas already equal `target`.
     pub fn reassigned(&self, target: &[BrokerId], rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         if !self.is_reassigning() && *self.replicas == *target {
             return None;
@@ -276,7 +282,8 @@ impl PartitionImage {
         self.next(self.finish_reassignment(change), rules, BrokerId::NONE)
     }
 
-    /// The state after a reassignment is called off; `None` if there is none, or if none of the replicas from before could go on.
+    /// Cancels the reassignment. `None` if there is none, or if none of the original replicas could take
+    /// over.
     pub fn reassignment_cancelled(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
         if !self.is_reassigning() {
             return None;
@@ -299,13 +306,14 @@ impl PartitionImage {
         self.next(change, rules, BrokerId::NONE)
     }
 
-    /// Whether somebody of these has everything that is committed, if anybody has.
+    /// Whether `replicas` includes a complete replica, or the partition has none.
     fn has_complete_among(&self, replicas: &[BrokerId]) -> bool {
         let mut complete = self.complete_replicas().peekable();
         complete.peek().is_none() || complete.any(|id| replicas.contains(&id))
     }
 
-    /// Whether a reassignment to `target` would drop everybody who has everything that is committed: those whom an unfinished one has added.
+    /// Whether a reassignment to `target` would drop all complete replicas, which is possible if an
+    /// unfinished reassignment added them.
     pub fn reassignment_loses_all(&self, target: &[BrokerId]) -> bool {
         let before = self.replicas_before_reassignment();
         let kept: Vec<BrokerId> = target.iter().chain(before.iter()).copied().collect();
@@ -316,7 +324,7 @@ impl PartitionImage {
         self.replicas.iter().copied().filter(|id| !self.adding_replicas.contains(id)).collect()
     }
 
-    /// No change yet.
+    /// A `Change` that keeps the current values.
     fn change(&self) -> Change {
         Change {
             replicas: self.replicas.clone(),
@@ -330,7 +338,7 @@ impl PartitionImage {
         }
     }
 
-    /// Drops the replicas that go, if all that stay are in sync and intact.
+    /// Completes the reassignment if all target replicas are in sync and intact.
     fn finish_reassignment(&self, mut change: Change) -> Change {
         if change.adding.is_empty() && change.removing.is_empty() {
             return change;
@@ -347,7 +355,8 @@ impl PartitionImage {
         change
     }
 
-    /// Eligible leaders, then the leader, then the epochs follow from the change. `excluded` cannot lead whatever the rules say.
+    /// Applies `change`, and derives the eligible leader replicas, the leader and the epochs. `excluded` is
+    /// never elected.
     fn next(&self, change: Change, rules: &PartitionRules<'_>, excluded: BrokerId) -> Option<PartitionImage> {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
@@ -395,8 +404,9 @@ impl PartitionImage {
                 }
             }
         }
-        // What a replica that goes has acknowledged must not count for the empty one that may come back in its place, however late it arrives: acknowledgements belong
-        // to an epoch (Kafka's `triggerLeaderEpochBumpForReplicaReassignmentIfNeeded`).
+        // Acknowledgements are tied to a leader epoch. Raising it keeps a removed replica's delayed
+        // acknowledgement from counting for an empty replica that is later added on the same broker (Kafka's
+        // `triggerLeaderEpochBumpForReplicaReassignmentIfNeeded`).
         let somebody_goes = self.replicas.iter().any(|id| !next.replicas.contains(id));
         if next.leader != self.leader || somebody_goes {
             next.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
@@ -405,7 +415,7 @@ impl PartitionImage {
         Some(next)
     }
 
-    /// Checks what holds for every state of a partition: when it is decided, and when it is replayed.
+    /// Checks the invariants of a state. Called when it is decided and when it is replayed.
     pub(super) fn check(&self) -> Result<(), &'static str> {
         let has = |list: &[BrokerId], id: &BrokerId| list.contains(id);
         let are_replicas = |part: &[BrokerId]| part.iter().all(|id| has(&self.replicas, id));
@@ -447,7 +457,7 @@ impl PartitionImage {
         self.leader.is_some() && next.in_sync_replicas.contains(&self.leader)
     }
 
-    /// Intact replicas come first; among equals, those who lost most recently what made them eligible: they lack the least.
+    /// Prefers intact replicas, and then the last known eligible ones, which lack the fewest records.
     fn unclean_candidate(&self, can_lead: impl Fn(BrokerId) -> bool) -> BrokerId {
         let rank = |id: &BrokerId| {
             (self.damaged_replicas.contains(id), !self.last_known_eligible_leader_replicas.contains(id))
@@ -455,7 +465,8 @@ impl PartitionImage {
         self.replicas.iter().copied().filter(|id| can_lead(*id)).min_by_key(rank).unwrap_or(BrokerId::NONE)
     }
 
-    /// While there are fewer in-sync replicas than `min.insync.replicas` nothing is committed, so that whoever was complete stays so.
+    /// Updates the eligible leader replicas. Nothing is committed while the ISR is below
+    /// `min.insync.replicas`, so complete replicas stay complete.
     fn settle_eligible_leaders(
         &mut self,
         before: &PartitionImage,
@@ -491,41 +502,39 @@ impl PartitionImage {
     }
 }
 
-/// What the rules need to know about the rest of the cluster.
+/// The topic config and the broker status that partition transitions depend on.
 pub struct PartitionRules<'a> {
     /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: usize,
-    /// Whether a broker may lead and join: registered, not fenced, not about to stop.
+    /// Whether a broker may lead and join the ISR: registered, unfenced and not shutting down.
     pub is_active: &'a dyn Fn(BrokerId) -> bool,
     /// Whether this directory of a broker is online.
     pub has_directory: &'a dyn Fn(BrokerId, Uuid) -> bool,
     /// The epoch of a broker's current registration.
     pub broker_epoch: &'a dyn Fn(BrokerId) -> Option<i64>,
-    /// For the tests of the tests.
+    /// A planted bug, used to verify that tests detect it.
     pub planted: Planted,
 }
 
 impl PartitionRules<'_> {
-    /// As many as the topic asks for, but never more than the partition has replicas (KIP-966).
+    /// The topic's `min.insync.replicas`, capped at the replica count (KIP-966).
     pub fn effective_min_insync_replicas(&self, replicas: usize) -> usize {
         self.min_insync_replicas.min(replicas)
     }
 }
 
-/// What a leader proposes (AlterPartition).
+/// A leader's ISR proposal (AlterPartition).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InSyncProposal<'a> {
-    /// Who asks.
     pub sender: BrokerId,
-    /// The epoch in which it leads.
     pub leader_epoch: LeaderEpoch,
-    /// The state that it wants changed.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
-    /// The members, each with the registration that the leader has seen its progress in (KIP-903).
+    /// The proposed members, each with the broker epoch for which the leader tracked its progress (KIP-903).
     pub in_sync_replicas: &'a [(BrokerId, i64)],
 }
 
-/// What is about to change; everything else follows from it.
+/// The inputs of a transition, from which the rest of the next state is derived.
 struct Change {
     replicas: Box<[BrokerId]>,
     adding: Box<[BrokerId]>,

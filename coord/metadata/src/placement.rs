@@ -1,7 +1,8 @@
-//! Which brokers hold a new partition.
+//! The assignment of new partitions to brokers.
 //!
-//! The aims of Kafka's `StripedReplicaPlacer`: leaders spread evenly, replicas of one partition on as many racks as there are, fenced
-//! brokers only where there are not enough others (and then never as leader).
+//! The goals are those of Kafka's `StripedReplicaPlacer`: spread leaders evenly, spread each partition's
+//! replicas over as many racks as possible, and use fenced brokers only if there are too few others, and
+//! never as leaders.
 
 use coord_base::error::CoordError;
 use coord_base::types::BrokerId;
@@ -18,7 +19,8 @@ pub fn place(
     place_among(image, |id| !image.is_cordoned(id), partitions, replication_factor, random)
 }
 
-/// Like [`place`], but falls back to cordoned brokers: groups and transactions must work on a cordoned cluster too.
+/// Like [`place`], but falls back to cordoned brokers: groups and transactions must work on a cordoned
+/// cluster too.
 pub fn place_internal(
     image: &MetadataImage,
     partitions: usize,
@@ -66,8 +68,8 @@ fn place_among(
     Ok((0..partitions).map(|partition| replicas(&active, &fenced, partition, factor)).collect())
 }
 
-/// Brokers that are (not) fenced, so that neighbours in the list are on different racks as far as possible; where racks and brokers
-/// start is random, so that many small topics do not all land on the first broker.
+/// Orders the fenced or the unfenced brokers so that neighbors are in different racks where possible. The
+/// starting rack and broker are random, so that small topics do not all land on the first broker.
 fn striped<'a>(
     usable: &[&'a BrokerRegistration],
     fenced: bool,
@@ -104,7 +106,8 @@ fn replicas(
     let count = active.len();
     let leader = partition % count;
     let mut chosen: Vec<&BrokerRegistration> = vec![active[leader]];
-    // Followers of one broker's partitions are not always the same brokers: the start of the search moves with each round.
+    // The start of the search shifts with each round, so that one leader's partitions get different
+    // followers.
     let shift = (partition / count) % count.saturating_sub(1).max(1);
     let followers =
         (0..count - 1).map(|step| active[(leader + 1 + (shift + step) % (count - 1).max(1)) % count]);

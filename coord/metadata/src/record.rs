@@ -1,4 +1,4 @@
-//! What can change in the metadata: one record for each change.
+//! The records of the metadata log.
 
 use std::sync::Arc;
 
@@ -15,36 +15,29 @@ use super::partition::PartitionImage;
 /// One change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetadataRecord {
-    /// Nothing; proves that the log can be written.
+    /// Changes nothing; proves that the log can be written.
     NoOp,
     /// The cluster's identity, the first record of every log.
     Cluster {
         /// The cluster's id; clients see it as 22 characters of base64.
         cluster_id: Uuid,
     },
-    /// A broker has started (again).
+    /// A broker has started or restarted.
     RegisterBroker(BrokerRegistration),
-    /// A broker has left for good.
+    /// A broker was removed permanently.
     UnregisterBroker {
-        /// Which broker.
         broker_id: BrokerId,
-        /// The registration that ends.
         broker_epoch: i64,
     },
     /// A broker has been fenced or unfenced.
     BrokerFencing {
-        /// Which broker.
         broker_id: BrokerId,
-        /// Its current registration.
         broker_epoch: i64,
-        /// The new state.
         fenced: bool,
     },
-    /// A topic was created, with everything that it has from the start.
+    /// A topic was created, with its initial configs and partitions.
     Topic {
-        /// The new topic's id.
         topic_id: Uuid,
-        /// Its name.
         name: Arc<str>,
         /// Configs that differ from the defaults, sorted by name.
         configs: Vec<(String, String)>,
@@ -53,54 +46,48 @@ pub enum MetadataRecord {
     },
     /// A topic was deleted with all its partitions and configs.
     RemoveTopic {
-        /// Which topic.
         topic_id: Uuid,
     },
-    /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored from. Ids of existing topics are
-    /// ignored. Requires format version 3.
+    /// These topics were deleted earlier: before a snapshot, or in the cluster that this one was restored
+    /// from. Ids of existing topics are ignored. Requires format version 3.
     DeletedTopics {
         /// Oldest first.
         topic_ids: Vec<Uuid>,
     },
-    /// These controllers have written the next records. A controller's first entry has its own tenure. Requires format version 3.
+    /// These controllers have written the next records. A controller's first entry has its own tenure.
+    /// Requires format version 3.
     Tenures {
         /// Oldest first.
         tenures: Vec<super::lineage::Tenure>,
     },
     /// Partitions were added to a topic.
     Partitions {
-        /// Which topic.
         topic_id: Uuid,
-        /// The index of the first new partition: the number of partitions before.
+        /// The index of the first new partition, which equals the previous partition count.
         first_partition: PartitionId,
-        /// The new partitions.
         partitions: Vec<Arc<PartitionImage>>,
     },
     /// The state of one partition changed: replicas, in-sync replicas, leader or epochs.
     PartitionChange {
-        /// Which topic.
         topic_id: Uuid,
-        /// Which partition.
         partition: PartitionId,
         /// The whole new state.
         state: Arc<PartitionImage>,
     },
     /// One config of a topic changed.
     TopicConfig {
-        /// Which topic.
         topic_id: Uuid,
         /// The config's name.
         config: String,
-        /// The new value; `None` goes back to the default.
+        /// The new value; `None` reverts to the default.
         value: Option<String>,
     },
-    /// A block of producer ids was handed to a broker.
+    /// A block of producer ids was allocated to a broker.
     ProducerIds {
         /// The broker that may use the ids below `next_producer_id`.
         broker_id: BrokerId,
-        /// Its registration.
         broker_epoch: i64,
-        /// The first id that nobody has.
+        /// The first unallocated id.
         next_producer_id: i64,
     },
     /// The cluster has a backup in the bucket, or a restore begins or ends.
@@ -117,47 +104,39 @@ pub enum MetadataRecord {
         /// The offset that the next record of the log gets.
         next_offset: i64,
     },
-    /// One config of a broker, of all brokers or of a group changed. (Those of topics have records of their own, by the topic's id.)
+    /// One config of a resource other than a topic changed. Topics use `TopicConfig`, which is keyed by topic
+    /// id.
     ResourceConfig {
-        /// What kind of resource.
         resource_type: ConfigResourceType,
-        /// Which; the empty name of a broker stands for all.
+        /// For a broker, the empty name selects the cluster-wide default.
         resource_name: String,
         /// The config's name.
         config: String,
-        /// The new value; `None` goes back to the default.
+        /// The new value; `None` reverts to the default.
         value: Option<String>,
     },
-    /// A node keeps its data in this directory from now on, and is reached there. A nil directory removes the node.
+    /// Sets a node's data directory and address. A nil directory removes the node.
     NodeDirectory(NodeDirectory),
     /// An entry of an access control list was added or removed.
     AccessControlEntry {
-        /// The entry.
         entry: AclBinding,
-        /// Whether it is gone.
         is_removed: bool,
     },
-    /// A user has a new password, or none any more.
+    /// A user's SCRAM credential was set or removed.
     ScramCredential {
-        /// The user's name.
         user: String,
-        /// For which mechanism.
         mechanism: Mechanism,
-        /// What is kept of the password; `None` removes it.
+        /// `None` removes the credential.
         credential: Option<ScramCredential>,
     },
-    /// A delegation token was made, changed or removed.
+    /// A delegation token was created, changed or removed.
     DelegationToken {
-        /// The token.
         token: DelegationToken,
-        /// Whether it is gone.
         is_removed: bool,
     },
-    /// A quota has a new value, or none any more.
+    /// A client quota was set or removed.
     ClientQuota {
-        /// Whom it is for.
         entity: QuotaEntity,
-        /// What is limited.
         key: QuotaKey,
         /// The new value; `None` removes it.
         value: Option<QuotaValue>,
@@ -171,8 +150,8 @@ impl MetadataRecord {
     }
 }
 
-/// Writes [`Kind`] from one table. A row is the kind's number in the log, which never changes, its name, which is that of the record, and the newest version
-/// of its body.
+/// Generates [`Kind`] from a table. Each row has the kind's number in the log, which never changes, the
+/// record's name, and the newest version of its body.
 macro_rules! kinds {
     ($($number:literal $name:ident $newest_version:literal;)*) => {
         /// The kinds of records.
@@ -182,14 +161,13 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// The kind of a record.
             pub(super) fn of(record: &MetadataRecord) -> Kind {
                 match record {
                     $(MetadataRecord::$name { .. } => Kind::$name,)*
                 }
             }
 
-            /// The kind of this number; none if only a newer version knows it.
+            /// `None` for a kind that only a newer release knows.
             pub(super) fn from_number(number: u8) -> Option<Kind> {
                 match number {
                     $($number => Some(Kind::$name),)*

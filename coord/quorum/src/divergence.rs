@@ -1,7 +1,8 @@
 //! Detects a leader that lacks entries which this node has committed.
 //!
-//! Raft rules that out as long as no voter forgets. A voter that is rolled back to a backup does, and can then elect a leader together
-//! with a voter that is behind. The crate `raft` assumes that committed entries match, and would acknowledge them unseen.
+//! Raft rules that out as long as no voter loses state. A voter that is rolled back to a backup does, and can
+//! then elect a leader together with a lagging voter. The `raft` crate assumes that committed entries match,
+//! and would acknowledge them without comparing.
 
 use std::cmp::Ordering;
 
@@ -43,7 +44,7 @@ pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64
     }
 }
 
-/// Whether a log with an entry at `theirs` cannot also hold all entries that `log` has committed.
+/// Whether a log with an entry at `remote` cannot also hold all entries that `log` has committed.
 pub(super) fn excludes_committed(log: &RaftLog<Log>, theirs: LogPosition) -> bool {
     let snapshot_index = log.first_index() - 1;
     let own_term = log.term(theirs.index.clamp(snapshot_index, log.committed)).unwrap_or(0);
@@ -56,7 +57,8 @@ pub(super) fn excludes_committed(log: &RaftLog<Log>, theirs: LogPosition) -> boo
     }
 }
 
-/// The last index of the leader's log that an append or a snapshot shows. A follower acknowledges no more than it was able to compare.
+/// The last index that an append or a snapshot covers. A follower acknowledges no more than it was able to
+/// compare.
 pub(super) fn shown_end(message: &Message) -> Option<u64> {
     match message.get_msg_type() {
         MessageType::MsgAppend => Some(message.index + message.get_entries().len() as u64),
@@ -65,7 +67,8 @@ pub(super) fn shown_end(message: &Message) -> Option<u64> {
     }
 }
 
-/// Whether a leader's message without a conflict shows that the leader has all entries that `log` has committed.
+/// Whether a leader's message without a conflict shows that the leader has all entries that `log` has
+/// committed.
 pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit >= log.committed,
@@ -74,7 +77,7 @@ pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
     }
 }
 
-/// Adds to a leader's message what [`find_conflict`] compares.
+/// Adds the fields that [`find_conflict`] compares to a leader's message.
 pub(super) fn add_evidence(log: &RaftLog<Log>, message: &mut Message) {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit_term = log.term(message.commit).unwrap_or(0),
@@ -90,11 +93,12 @@ fn entry_at(log: &RaftLog<Log>, index: u64) -> Option<Entry> {
     log.slice(index, index + 1, None, GetEntriesContext::empty(false)).ok()?.pop()
 }
 
-/// The last entry up to some index that is not empty. Empty ones are the same in every history.
+/// The last non-empty entry at or before some index. Empty entries are the same in every history.
 #[derive(Debug, Clone, Copy)]
 struct LastContent {
     index: u64,
-    /// `None` if the search has ended at the snapshot. Its algorithm is part of the protocol between nodes.
+    /// `None` if the search reached the snapshot. The checksum algorithm is part of the protocol between
+    /// nodes.
     checksum: Option<u64>,
 }
 

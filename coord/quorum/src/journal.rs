@@ -1,15 +1,16 @@
-//! What a controller keeps on disk: records of one journal, in order.
+//! The record format of a controller's journal, and recovery from it.
 //!
 //! Primitive types are those of [`coord_base::codec`]; `members` is two lists of i32: voters and learners.
 //!
 //! ```text
 //! record   := version u8 (= 1) | kind u8 | body
-//! kind 0 Vote      := term i64 | vote i32 (-1 = nobody) | commit i64
-//! kind 1 Entry     := term i64 | index i64 | entry kind u8 (0 = data, 1 = change of members) | list of bytes
+//! kind 0 Vote      := term i64 | vote i32 (-1 = none) | commit i64
+//! kind 1 Entry     := term i64 | index i64 | entry kind u8 (0 = data, 1 = membership change) | list of bytes
 //! kind 2 Snapshot  := term i64 | index i64 | members | list of bytes
 //! ```
 //!
-//! An entry replaces all with its index and above; a snapshot replaces everything before it but the vote.
+//! An entry replaces all entries at or above its index. A snapshot replaces all earlier records except the
+//! vote.
 
 use bytes::Bytes;
 use coord_base::codec::{Reader, RecordError, Writer};
@@ -20,32 +21,27 @@ use super::output::LogPosition;
 
 const VERSION: u8 = 1;
 
-/// What an entry of the log is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryKind {
-    /// What somebody proposed; empty at the start of a term.
+    /// Proposed data; empty in the first entry of a term.
     Data,
-    /// A change of members.
     MemberChange,
 }
 
 /// An entry of the quorum's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Where it is.
     pub position: LogPosition,
-    /// What it is.
     pub kind: EntryKind,
-    /// What it says.
     pub data: Bytes,
 }
 
-/// The promise that a voter must not forget.
+/// Raft's hard state, which a voter must never lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
-    /// The newest term that it has taken part in.
+    /// The latest term that the node has seen.
     pub term: u64,
-    /// For whom it has voted in it, or [`BrokerId::NONE`].
+    /// The candidate that it voted for in that term, or [`BrokerId::NONE`].
     pub vote: BrokerId,
     /// An index up to which everything is known to be committed.
     pub commit: u64,
@@ -57,10 +53,10 @@ impl Default for Vote {
     }
 }
 
-/// The state up to an entry, in the place of that entry and all before.
+/// A snapshot, which replaces all entries up to and including `position`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalSnapshot {
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub position: LogPosition,
     /// The members at that point.
     pub members: Members,
@@ -71,16 +67,12 @@ pub struct JournalSnapshot {
 /// One record of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalRecord {
-    /// See [`Vote`].
     Vote(Vote),
-    /// See [`LogEntry`].
     Entry(LogEntry),
-    /// See [`JournalSnapshot`].
     Snapshot(JournalSnapshot),
 }
 
 impl JournalRecord {
-    /// The record's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
         w.u8(VERSION);
@@ -103,7 +95,6 @@ impl JournalRecord {
         w.bytes
     }
 
-    /// The record of these bytes.
     pub fn decode(bytes: &[u8]) -> Result<JournalRecord, RecordError> {
         let mut r = Reader::new(bytes);
         match r.u8("journal version")? {
@@ -166,7 +157,7 @@ fn decode_ids(r: &mut Reader<'_>) -> Result<Vec<BrokerId>, RecordError> {
     (0..count).map(|_| decode_id(r)).collect()
 }
 
-/// A node's id, never negative.
+/// Decodes a node id, which must not be negative.
 pub(super) fn decode_id(r: &mut Reader<'_>) -> Result<BrokerId, RecordError> {
     match r.i32("node id")? {
         id if id >= 0 => Ok(BrokerId(id)),
@@ -197,22 +188,22 @@ pub(super) fn decode_bytes(r: &mut Reader<'_>) -> Result<Bytes, RecordError> {
     Ok(Bytes::copy_from_slice(r.take(length, "bytes")?))
 }
 
-/// The first records of a new quorum of `voters`, the same on each of them; `data` is the image before the first entry.
+/// The first records of a new quorum of `voters`, the same on each of them; `data` is the image before the
+/// first entry.
 pub fn bootstrap(voters: &[BrokerId], data: Bytes) -> Vec<JournalRecord> {
     let members = Members { voters: voters.to_vec(), learners: Vec::new() };
-    // The crate takes a log without any entry for one that has yet to be sent a snapshot.
+    // `raft` treats an empty log as one that still needs a snapshot, so start at index 1.
     let position = LogPosition { term: 1, index: 1 };
     vec![JournalRecord::Snapshot(JournalSnapshot { position, members, data })]
 }
 
-/// What a journal says.
+/// The state recovered from a journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The promise.
     pub vote: Vote,
-    /// The state before the entries; `None` on a controller that has yet to hear from the quorum that it joins.
+    /// The state before the entries; `None` on a joining controller that has not received a snapshot yet.
     pub snapshot: Option<JournalSnapshot>,
-    /// What follows it, without gaps.
+    /// The entries after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,
 }
 

@@ -2,21 +2,23 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`node`] | [`QuorumNode`]: one controller's side of it; inputs in, [`Output`] out |
-//! | [`output`] | what the shell has to make durable, send and replay |
+//! | [`node`] | [`QuorumNode`]: the state machine of one controller, which turns inputs into [`Output`] |
+//! | [`output`] | the records to persist, the messages to send and the entries to replay |
 //! | [`journal`] | the records that a controller keeps on disk, and recovery from them |
 //! | `log` | entries and snapshot in memory, as Raft reads them |
-//! | [`message`] | what controllers say to each other, in an encoding with limits |
+//! | [`message`] | the messages between controllers, and their size-limited encoding |
 //! | [`membership`] | adding and removing controllers |
 //! | `pre_votes`, `divergence` | preventing and detecting the loss of committed entries after a voter was rolled back |
 //!
-//! The algorithm is the crate `raft`'s, and nothing outside this module knows of it. It runs with pre-vote (a controller that was cut off does not
-//! disturb the others when it comes back) and check-quorum (a leader that does not hear from a majority steps down). Time is ticks that the shell counts. A
-//! controller without any configuration is a quorum of one: it elects itself at its first chance, and an entry is committed when it is on its own disk.
+//! The `raft` crate implements the algorithm and is not exposed. It runs with pre-vote (a partitioned
+//! controller does not disrupt the others when it rejoins) and check-quorum (a leader without contact to a
+//! majority steps down). The shell supplies time as ticks. An unconfigured controller is a quorum of one: it
+//! elects itself immediately, and an entry is committed once it is on the local disk.
 //!
-//! Entries are sent while they are being written: the shell makes [`Persist`] durable and says so with [`QuorumNode::persisted`], in order; until then nothing
-//! leaves that would promise them. The crate draws election time-outs from a generator of the thread; they are replaced after every input by a function of
-//! (seed, node, term, role), so that a simulation replays.
+//! Entries are replicated while they are being written. The shell makes each [`Persist`] durable and reports
+//! that, in order, with [`QuorumNode::on_persisted`]; messages that depend on the write are held until then.
+//! `raft` draws election timeouts from a thread-local RNG. To keep simulations deterministic, they are
+//! replaced after every input by a function of (seed, node, term, role).
 
 mod divergence;
 pub mod journal;

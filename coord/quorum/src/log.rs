@@ -1,6 +1,7 @@
-//! The log in memory, as the crate reads it: one snapshot and the entries after it.
+//! The in-memory log that backs `raft`'s `Storage`: one snapshot and the entries after it.
 //!
-//! A metadata log is small: its snapshot is the cluster's metadata, and entries are cut off when the shell takes a new one.
+//! The metadata log is small: the snapshot is the cluster's metadata, and entries are dropped when the shell
+//! takes a new one.
 
 use std::cell::Cell;
 
@@ -13,12 +14,12 @@ use super::journal::{EntryKind, JournalRecord, JournalSnapshot, LogEntry, Recove
 use super::membership::Members;
 use super::output::LogPosition;
 
-/// The crate's ids begin with 1.
+/// Converts a node id to a `raft` id, which starts at 1.
 pub(super) fn raft_id(id: BrokerId) -> u64 {
     u64::try_from(id.0).expect("a node's id is not negative") + 1
 }
 
-/// See [`raft_id`]; 0 is nobody.
+/// The inverse of [`raft_id`]; 0 maps to `BrokerId::NONE`.
 pub(super) fn broker_id(raft_id: u64) -> BrokerId {
     match raft_id.checked_sub(1).map(i32::try_from) {
         Some(Ok(id)) => BrokerId(id),
@@ -45,7 +46,7 @@ pub(super) fn to_raft_entry(entry: &LogEntry) -> Entry {
     let mut raft_entry = Entry { term, index, ..Entry::default() };
     match entry.kind {
         EntryKind::Data => raft_entry.data = entry.data.clone(),
-        // What the crate makes of a change of members is never looked at: ours is in the context.
+        // `raft`'s encoding of a membership change is never read: this crate's is in the context.
         EntryKind::MemberChange => {
             raft_entry.set_entry_type(EntryType::EntryConfChangeV2);
             raft_entry.context = entry.data.clone();
@@ -82,13 +83,12 @@ pub(super) fn from_raft_snapshot(snapshot: &Snapshot) -> JournalSnapshot {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Log {
     state: HardState,
     snapshot: JournalSnapshot,
     entries: Vec<Entry>,
-    /// The crate has asked for a snapshot that there is not.
+    /// `raft` has requested a newer snapshot than the current one.
     wants_snapshot: Cell<bool>,
 }
 
@@ -124,21 +124,21 @@ impl Log {
         self.entries.extend_from_slice(entries);
     }
 
-    /// The snapshot of another node takes the place of everything.
+    /// Replaces the whole log with a snapshot received from another node.
     pub(super) fn restore(&mut self, snapshot: JournalSnapshot) {
         self.state.commit = self.state.commit.max(snapshot.position.index);
         self.entries.clear();
         self.snapshot = snapshot;
     }
 
-    /// A snapshot of this node takes the place of the entries that it covers.
+    /// Replaces the entries that a local snapshot covers.
     pub(super) fn compact(&mut self, snapshot: JournalSnapshot) {
         let covered = snapshot.position.index - self.snapshot.position.index;
         self.entries.drain(..usize::try_from(covered).expect("entries fit in memory"));
         self.snapshot = snapshot;
     }
 
-    /// Whether a newer snapshot has been asked for since the last time.
+    /// Whether `raft` has requested a newer snapshot since the last call.
     pub(super) fn take_wish(&self) -> bool {
         self.wants_snapshot.take()
     }
@@ -147,7 +147,7 @@ impl Log {
         self.snapshot.position.index
     }
 
-    /// Everything, as records of a journal that starts anew.
+    /// The whole state, as the records of a rewritten journal.
     pub(super) fn records(&self) -> Vec<JournalRecord> {
         let entries = self.entries.iter().map(|entry| JournalRecord::Entry(from_raft_entry(entry)));
         std::iter::once(JournalRecord::Snapshot(self.snapshot.clone()))
@@ -204,7 +204,7 @@ impl Storage for Log {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let Members { voters, learners } = &self.snapshot.members;
-        // A node does not take a snapshot in which it is not a member.
+        // A node ignores a snapshot that does not list it as a member.
         let names_receiver = voters.iter().chain(learners).any(|id| raft_id(*id) == to);
         if self.snapshot.position.index < request_index || !names_receiver {
             self.wants_snapshot.set(true);

@@ -1,13 +1,13 @@
-//! Who belongs to the quorum.
+//! Quorum membership and its changes.
 
 use coord_base::types::BrokerId;
 
 /// The members of a quorum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Vote, and count for a majority.
+    /// Members that vote and count towards a majority.
     pub voters: Vec<BrokerId>,
-    /// Receive the log only.
+    /// Members that only replicate the log.
     pub learners: Vec<BrokerId>,
 }
 
@@ -25,38 +25,37 @@ impl Members {
     }
 }
 
-/// One change; the next may follow when it is committed.
+/// A single membership change. The next one may be proposed once it is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A new controller begins to receive the log.
+    /// Adds a controller that replicates the log without voting.
     AddLearner(BrokerId),
-    /// A learner that has caught up votes from now on.
+    /// Turns a learner that has caught up into a voter.
     Promote(BrokerId),
-    /// A voter votes no more, and goes on receiving the log. The leader does not demote itself: it hands over first.
+    /// Turns a voter into a learner. The leader must transfer leadership before it can be demoted.
     Demote(BrokerId),
-    /// A controller leaves. The leader does not remove itself: it hands over first.
+    /// Removes a controller. The leader must transfer leadership before it can be removed.
     Remove(BrokerId),
 }
 
 /// A member as the leader sees it (DescribeQuorum).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Which controller.
     pub id: BrokerId,
-    /// Whether it votes.
     pub is_voter: bool,
-    /// The last entry that it is known to have on disk.
+    /// The index of the last entry that the member is known to have on disk.
     pub matched: u64,
-    /// Whether the leader has heard from it lately.
+    /// Whether the member has responded to the leader recently.
     pub is_active: bool,
     /// Whether it has committed entries that the leader lacks, and has therefore stopped following.
     pub has_diverged: bool,
-    /// Whether it has reported the last membership change as committed. Until then it would hold an election among the former voters.
+    /// Whether it has reported the last membership change as committed. Until then it would hold an election
+    /// among the former voters.
     pub knows_members: bool,
 }
 
 impl MemberStatus {
-    /// Whether the quorum can count on it if the leader fails now.
+    /// Whether the member could vote in an election if the leader failed now.
     pub fn is_responding(&self) -> bool {
         self.is_active && self.knows_members
     }

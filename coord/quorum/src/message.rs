@@ -1,5 +1,5 @@
-//! What controllers say to each other, in an encoding of ours: every length is checked against the bytes that are left, and the protobuf of the crate never
-//! sees a byte from the network.
+//! The encoding of messages between controllers. Every length is checked against the remaining bytes, and
+//! `raft`'s protobuf decoder never sees network input.
 //!
 //! Primitive types are those of [`coord_base::codec`]; entries and snapshots are those of [`super::journal`].
 //!
@@ -9,8 +9,8 @@
 //!            | entries list | snapshot bool, then the snapshot
 //! ```
 //!
-//! The context of an append is the index u64 and the checksum u64 of the last entry up to `index` that is not empty, or only the index of
-//! the snapshot if there is no such entry after it.
+//! The context of an append is the index u64 and the checksum u64 of the last entry up to `index` that is not
+//! empty, or only the index of the snapshot if there is no such entry after it.
 
 use coord_base::codec::{Reader, RecordError, Writer};
 use coord_base::types::BrokerId;
@@ -28,7 +28,8 @@ const VERSION: u8 = 1;
 /// A position, a kind and a length.
 const MIN_ENTRY_BYTES: usize = 21;
 
-/// The kinds that travel, at the index of their number. Proposals do not: commands go to the active controller before they are decided.
+/// The message types sent between nodes, indexed by wire id. Proposals are not among them: commands are
+/// forwarded to the active controller before they are decided.
 const KINDS: [MessageType; 11] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -43,32 +44,31 @@ const KINDS: [MessageType; 11] = [
     DIVERGED,
 ];
 
-/// The response of a diverged node to a heartbeat. The crate never sends this kind. Releases before 0.4.0 reject it and close the link.
+/// The response of a diverged node to a heartbeat. `raft` never sends this type. Releases before 0.4.0 reject
+/// it and close the link.
 pub(super) const DIVERGED: MessageType = MessageType::MsgUnreachable;
 
-/// Why a message was not taken.
+/// The reason why a message was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MessageError {
-    /// It cannot be read.
     #[error("cannot decode quorum message: {0}")]
     Malformed(#[from] RecordError),
-    /// It is for another node.
     #[error("quorum message is addressed to node {0}")]
     NotForMe(BrokerId),
-    /// It does not come from where it says that it comes from.
+    /// The sender named in the message is not the peer that delivered it.
     #[error("quorum message claims to be from node {0}")]
     NotFromThere(BrokerId),
-    /// The leader relies on entries that this node has acknowledged and does not have: its journal is not the one that it had.
+    /// This node lacks entries that it acknowledged earlier, so its journal was lost or replaced.
     #[error(
         "this node acknowledged quorum entries up to {acknowledged}, but its metadata log ends at {last}: it has lost its disk"
     )]
     LostEntries {
-        /// What the leader relies on.
+        /// The index that the leader considers acknowledged.
         acknowledged: u64,
-        /// What there is.
+        /// The last index that this node has.
         last: u64,
     },
-    /// The leader lacks an entry that this node has committed. The node takes no further part in the quorum.
+    /// The leader lacks an entry that this node has committed. The node stops participating in the quorum.
     #[error("the leader's metadata log differs at entry {0}")]
     Diverged(u64),
 }
@@ -82,22 +82,21 @@ pub struct QuorumMessage {
 impl Eq for QuorumMessage {}
 
 impl QuorumMessage {
-    /// The receiver.
     pub fn to(&self) -> BrokerId {
         broker_id(self.raft.to)
     }
 
-    /// The sender.
     pub fn from(&self) -> BrokerId {
         broker_id(self.raft.from)
     }
 
-    /// Whether it holds a whole image: tell the sender what became of it ([`QuorumNode::snapshot_sent`](super::QuorumNode::snapshot_sent)).
+    /// Whether the message carries a snapshot. The shell must report its delivery to the sender with
+    /// [`QuorumNode::report_snapshot`](super::QuorumNode::report_snapshot).
     pub fn is_snapshot(&self) -> bool {
         self.raft.get_msg_type() == MessageType::MsgSnapshot
     }
 
-    /// The snapshot that it holds.
+    /// The snapshot that the message carries, if any.
     pub fn snapshot(&self) -> Option<QuorumSnapshot> {
         let snapshot = self.is_snapshot().then(|| from_raft_snapshot(self.raft.get_snapshot()))?;
         Some(QuorumSnapshot { position: snapshot.position, data: snapshot.data })
@@ -108,7 +107,8 @@ impl QuorumMessage {
         matches!(self.raft.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
     }
 
-    /// Whether it gives a vote or acknowledges something: what a node that has lost its disk must not do.
+    /// Whether the message is a vote or an acknowledgement, which a node that has lost its disk must not
+    /// send.
     pub fn is_answer(&self) -> bool {
         matches!(
             self.raft.get_msg_type(),
@@ -119,18 +119,17 @@ impl QuorumMessage {
         )
     }
 
-    /// Whether the crate means it to leave the node.
+    /// Whether messages of this type are sent to other nodes.
     pub(super) fn travels(raft: &Message) -> bool {
         KINDS.contains(&raft.get_msg_type())
     }
 
-    /// The message's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let raft = &self.raft;
         let mut w = Writer::default();
         w.u8(VERSION);
         let kind = KINDS.iter().position(|kind| *kind == raft.get_msg_type());
-        w.u8(kind.expect("only kinds that travel are made messages") as u8);
+        w.u8(kind.expect("a QuorumMessage has a wire type") as u8);
         w.i32(self.to().0);
         w.i32(self.from().0);
         for number in
@@ -152,7 +151,6 @@ impl QuorumMessage {
         w.bytes
     }
 
-    /// The message of these bytes.
     pub fn decode(bytes: &[u8]) -> Result<QuorumMessage, MessageError> {
         let mut r = Reader::new(bytes);
         match r.u8("message version")? {

@@ -1,4 +1,4 @@
-//! One controller's side of the quorum.
+//! The Raft state machine of one controller.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -21,91 +21,93 @@ use super::output::{
 };
 use super::pre_votes::{PreVotes, UNVERIFIED};
 
-/// Over so many ticks those who hear that the leader is gone spread their candidacies.
+/// The number of ticks over which followers spread their campaigns after learning that the leader is down.
 const GONE_SPREAD_TICKS: u64 = 3;
 
-/// How a controller takes part.
+/// The Raft settings of a controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// This node.
     pub me: BrokerId,
-    /// Ticks without a word from the leader after which a voter stands for election at the earliest; twice as many at the latest.
+    /// The minimum election timeout. The actual timeout is randomized up to twice this value.
     pub election_ticks: usize,
     /// Ticks between two heartbeats of the leader.
     pub heartbeat_ticks: usize,
-    /// Entries that one message may hold, in bytes; a larger entry travels alone.
+    /// The maximum size of the entries in one message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// Bytes of proposals that may wait for a majority before further ones are refused.
+    /// The size of uncommitted proposals beyond which new ones are rejected.
     pub uncommitted_bytes_max: u64,
-    /// Election time-outs are drawn from it.
+    /// The seed for election timeouts.
     pub seed: u64,
 }
 
-/// Why something was not done.
+/// The reason why a quorum operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum QuorumError {
-    /// Somebody else leads, or nobody.
     #[error("this node is not the metadata quorum leader; the leader is node {leader}")]
     NotLeader {
-        /// Who leads, or [`BrokerId::NONE`].
+        /// The current leader, or [`BrokerId::NONE`].
         leader: BrokerId,
     },
-    /// Too much waits for a majority, or leadership is being handed over.
+    /// Too many bytes are uncommitted, a leadership transfer is in progress, or a new leader cannot serve
+    /// reads yet.
     #[error("the metadata quorum is not accepting proposals")]
     Busy,
-    /// The change of members before this one is not committed yet.
+    /// The previous membership change is not committed yet.
     #[error("another quorum membership change is in progress")]
     ChangeInProgress,
-    /// A learner lacks too much to vote.
+    /// The learner is too far behind to be promoted.
     #[error("node {0} has not caught up with the metadata log")]
     NotCaughtUp(BrokerId),
-    /// The change makes no sense.
+    /// The change is invalid for the current membership.
     #[error("node {0} {1}")]
     InvalidChange(BrokerId, &'static str),
-    /// What is on disk contradicts itself.
+    /// The journal is inconsistent.
     #[error("the metadata log is corrupt: {0}")]
     Damaged(String),
 }
 
 /// Messages that wait for records to be durable.
 struct Waiting {
-    /// The crate's number for what they belong to.
+    /// The number of the `raft::Ready` that produced the messages.
     ready: u64,
     /// The last [`Persist`] that has to be durable first.
     after: u64,
     messages: Vec<QuorumMessage>,
 }
 
-/// See the module. After every input, carry out [`QuorumNode::output`].
+/// A member of the quorum. After every input, the shell must process [`QuorumNode::output`].
 pub struct QuorumNode {
     config: QuorumConfig,
     raft: RawNode<Log>,
     members: Members,
-    /// No later entry has changed the members.
+    /// The index of the last membership change or of the snapshot that includes it.
     members_index: u64,
     waiting: VecDeque<Waiting>,
-    /// The last [`Persist`] handed out, and the last that is durable.
+    /// The numbers of the last [`Persist`] issued and of the last durable one.
     persist_given: u64,
     persist_done: u64,
     applied: LogPosition,
     known_leader: LeaderChange,
-    /// The commit index has passed an entry that a restart must know to be committed.
+    /// The commit index must be persisted, because it has passed an entry that must stay committed across a
+    /// restart.
     must_note_commit: bool,
     rewrite: Option<Persist>,
     /// The number of the last read.
     reads: u64,
     pre_votes: PreVotes,
-    /// The last term whose leader has shown that it has all entries committed here. `None` since the start.
+    /// The last term whose leader proved to have all entries committed here. `None` if there was none since
+    /// startup.
     verified_term: Option<u64>,
     has_diverged: bool,
     /// Members that have reported to this leader that they have diverged.
     diverged_members: BTreeSet<BrokerId>,
-    /// Messages that do not come from the crate.
+    /// Outgoing messages that do not originate in `raft`.
     outbox: Vec<Message>,
 }
 
 impl QuorumNode {
-    /// A controller with what its journal says. The image is that of the snapshot; everything after it comes again as committed.
+    /// Creates a node from its recovered journal. The shell starts from the snapshot's image; later entries
+    /// are output as committed again.
     pub fn new(config: QuorumConfig, recovered: &Recovered) -> Result<Self, QuorumError> {
         let log = Log::new(recovered);
         let applied = recovered
@@ -151,7 +153,8 @@ impl QuorumNode {
         Ok(node)
     }
 
-    /// The crate has drawn a time-out whenever role or term changed; this puts ours in its place.
+    /// Replaces the random timeout that `raft` draws on every change of role or term with a deterministic
+    /// one.
     fn draw_election_timeout(&mut self) {
         let raft = &mut self.raft.raft;
         let role = match raft.state {
@@ -170,7 +173,7 @@ impl QuorumNode {
 
     // ---- inputs
 
-    /// A tick has passed.
+    /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         if !self.is_restoring() && !self.has_diverged {
             self.raft.tick();
@@ -183,22 +186,22 @@ impl QuorumNode {
         self.draw_election_timeout();
     }
 
-    /// Whether a snapshot of another node is not on disk yet. Until it is, this node does not stand for election: the crate would look for the entries between what
-    /// it takes for applied and what is committed, and they are nowhere.
+    /// Whether a received snapshot is not durable yet. The node must not campaign until it is: `raft` would
+    /// read the entries between its applied and commit indexes, which do not exist.
     fn is_restoring(&self) -> bool {
         self.applied.index > self.raft.raft.raft_log.applied
     }
 
-    /// The only voter need not wait for others to fall silent.
+    /// The only voter need not wait for an election timeout.
     fn stand_alone(&mut self) {
         let is_alone = self.members.voters == [self.config.me];
         if is_alone && self.raft.raft.state == StateRole::Follower {
-            // It fails only where there is nothing to stand for.
+            // This fails only if the node cannot campaign at all.
             let _ = self.raft.campaign();
         }
     }
 
-    /// A message has come from `from`.
+    /// Handles a message from the node `from`.
     pub fn receive(&mut self, from: BrokerId, message: QuorumMessage) -> Result<(), MessageError> {
         if message.to() != self.config.me {
             return Err(MessageError::NotForMe(message.to()));
@@ -223,10 +226,12 @@ impl QuorumNode {
             MessageType::MsgTimeoutNow if self.is_restoring() => {}
             _ if is_vote_request
                 && divergence::excludes_committed(&self.raft.raft.raft_log, their_commit) => {}
-            // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices the other history.
+            // A rolled-back voter has voted twice. The leader without a majority steps down, and then notices
+            // the other history.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term == self.term() && self.has_other_leader_than(message.from) => {}
-            // A deposed leader may have other entries, and may remember an earlier disk of this node.
+            // A deposed leader may have other entries, and acknowledgements from a previous disk of this
+            // node.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 if message.term >= self.term() =>
             {
@@ -241,7 +246,8 @@ impl QuorumNode {
             MessageType::MsgHeartbeatResponse
                 if self.leads() && message.term == self.term() && message.commit > self.last_index() =>
             {
-                // The member has committed more than this log holds. It notices that once it has an entry to compare.
+                // The member has committed more than this log holds. It notices that once it has an entry to
+                // compare.
                 let _ = self.raft.propose(Vec::new(), Vec::new());
                 self.step(message);
             }
@@ -250,14 +256,14 @@ impl QuorumNode {
         Ok(())
     }
 
-    /// The crate never forgets the leader of a learner, so that counts only while it is heard from.
+    /// `raft` never clears a learner's leader, so that leader counts only within the election timeout.
     fn has_other_leader_than(&self, node: u64) -> bool {
         let raft = &self.raft.raft;
         ![INVALID_ID, node].contains(&raft.leader_id) && raft.election_elapsed < self.config.election_ticks
     }
 
     fn step(&mut self, message: Message) {
-        // An answer from somebody who has left the quorum is of no use, and no harm.
+        // A response from a removed member fails here, which is harmless.
         let _ = self.raft.step(message);
         self.draw_election_timeout();
     }
@@ -272,7 +278,7 @@ impl QuorumNode {
         }
     }
 
-    /// Takes a message from the leader, unless its log contradicts this one.
+    /// Handles a message from the leader, unless its log conflicts with the local one.
     fn follow(&mut self, mut message: Message) -> Result<(), MessageError> {
         let log = &self.raft.raft.raft_log;
         if let Some(index) = divergence::find_conflict(log, &message) {
@@ -301,7 +307,8 @@ impl QuorumNode {
         (self.verified_term, self.pre_votes) = (Some(self.term()), PreVotes::default());
     }
 
-    /// Leaves the quorum until the next start, because the leader lacks entries that are committed here. The log stays as it is.
+    /// Leaves the quorum until the next start, because the leader lacks entries that are committed here. The
+    /// log stays as it is.
     pub fn diverge(&mut self) {
         self.has_diverged = true;
         let term = self.term();
@@ -309,7 +316,8 @@ impl QuorumNode {
         self.draw_election_timeout();
     }
 
-    /// The commit index of a heartbeat. The crate takes it on trust, but a restored log may lack that entry or have another.
+    /// Validates the commit index of a heartbeat. `raft` trusts it, but a restored log may lack that entry or
+    /// have a different one.
     fn verified_commit(&self, heartbeat: &Message) -> Result<u64, MessageError> {
         let (log, acknowledged) = (&self.raft.raft.raft_log, heartbeat.commit);
         if acknowledged > log.last_index() {
@@ -325,19 +333,20 @@ impl QuorumNode {
         }
     }
 
-    /// Proposes an entry. It is committed when it comes out with the position that this returns; if another one does at its index, it is lost. Between the two nobody
-    /// knows.
+    /// Proposes an entry and returns its position. The entry is committed if that position appears in the
+    /// output, and lost if another entry appears at its index. Until then the outcome is unknown.
     pub fn propose(&mut self, data: Vec<u8>) -> Result<LogPosition, QuorumError> {
         self.must_lead()?;
         self.raft.propose(Vec::new(), data).map_err(|_| QuorumError::Busy)?;
         Ok(self.last_position())
     }
 
-    /// Starts a linearizable read (Raft's ReadIndex), which writes nothing, and returns its number. It comes out as confirmed once a
-    /// majority has responded to a heartbeat, and never if this node stops leading first.
+    /// Starts a linearizable read (Raft's ReadIndex), which writes nothing, and returns its number. The
+    /// output confirms it once a majority has responded to a heartbeat, and never if this node loses
+    /// leadership first.
     pub fn read_index(&mut self) -> Result<u64, QuorumError> {
         self.must_lead()?;
-        // The crate would drop the request.
+        // `raft` would drop the request.
         if !self.may_decide() {
             return Err(QuorumError::Busy);
         }
@@ -346,7 +355,7 @@ impl QuorumNode {
         Ok(self.reads)
     }
 
-    /// Proposes a change of members.
+    /// Proposes a membership change.
     pub fn change_members(&mut self, change: MemberChange) -> Result<LogPosition, QuorumError> {
         self.must_lead()?;
         self.check_change(change)?;
@@ -378,13 +387,14 @@ impl QuorumNode {
         }
     }
 
-    /// A learner may vote when it has everything that is committed: otherwise the quorum could have to wait for it.
+    /// A learner may be promoted only once it has all committed entries. Otherwise commits could stall until
+    /// it catches up.
     fn has_caught_up(&self, id: BrokerId) -> bool {
         let committed = self.raft.raft.raft_log.committed;
         self.raft.raft.prs().get(raft_id(id)).is_some_and(|progress| progress.matched >= committed)
     }
 
-    /// Hands leadership to another voter, before this node stops or leaves.
+    /// Transfers leadership to another voter, before this node stops or is removed.
     pub fn hand_over(&mut self, to: BrokerId) -> Result<(), QuorumError> {
         self.must_lead()?;
         self.raft.transfer_leader(raft_id(to));
@@ -392,25 +402,26 @@ impl QuorumNode {
         Ok(())
     }
 
-    /// A [`Persist`] is durable, and all before it.
+    /// Reports that a [`Persist`] and all earlier ones are durable.
     pub fn persisted(&mut self, number: u64) {
-        assert!(number <= self.persist_given, "record {number} was never given out");
+        assert!(number <= self.persist_given, "record {number} was never issued");
         self.persist_done = self.persist_done.max(number);
     }
 
-    /// A message with a snapshot has arrived, or has been given up.
+    /// Reports whether a snapshot message was delivered.
     pub fn snapshot_sent(&mut self, to: BrokerId, has_arrived: bool) {
         let status = if has_arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.raft.report_snapshot(raft_id(to), status);
     }
 
-    /// The connection to a node has been lost.
+    /// Reports that the connection to a node was lost.
     pub fn disconnected(&mut self, from: BrokerId) {
         self.raft.report_unreachable(raft_id(from));
     }
 
-    /// Nobody listens any more where a node was. If it led, its silence need not last for the election time-out before this one stands for election. Who is taken
-    /// for gone by mistake loses nothing by it: others that hear of it do not vote.
+    /// Reports that a node no longer accepts connections. If it was the leader, this node campaigns without
+    /// waiting for the election timeout. A false report is harmless: voters in contact with the leader deny
+    /// the pre-vote.
     pub fn gone(&mut self, node: BrokerId) {
         let raft = &mut self.raft.raft;
         if raft.state != StateRole::Follower || raft.leader_id != raft_id(node) {
@@ -420,12 +431,12 @@ impl QuorumNode {
         raft.become_follower(term, INVALID_ID);
         self.draw_election_timeout();
         let raft = &mut self.raft.raft;
-        // Not all at once: two that stand at the same time share the votes.
+        // Stagger the campaigns, because simultaneous candidates split the vote.
         let wait = 1 + (mix(self.config.seed ^ raft.id ^ term) % GONE_SPREAD_TICKS) as usize;
         raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(wait);
     }
 
-    /// The image after all that has come out as committed so far; entries that it covers are dropped.
+    /// Compacts the log. `data` is the image after all entries that were output as committed so far.
     pub fn snapshot_taken(&mut self, data: Bytes) {
         if self.applied.index == self.raft.store().snapshot_index() {
             return;
@@ -437,9 +448,9 @@ impl QuorumNode {
         self.rewrite = Some(Persist { number: self.persist_given, rewrites: true, records });
     }
 
-    // ---- what follows
+    // ---- outputs
 
-    /// Everything that has to be done now. Empty when there is nothing.
+    /// Takes all pending work for the shell.
     pub fn output(&mut self) -> Output {
         let mut output = Output::default();
         output.persist.extend(self.rewrite.take());
@@ -457,17 +468,17 @@ impl QuorumNode {
         output
     }
 
-    /// What was waiting for records that are durable now.
+    /// Releases the messages whose records are now durable.
     fn release(&mut self, output: &mut Output) {
         while self.waiting.front().is_some_and(|waiting| waiting.after <= self.persist_done) {
-            let waiting = self.waiting.pop_front().expect("it was there a moment ago");
+            let waiting = self.waiting.pop_front().expect("the front was just checked");
             self.raft.on_persist_ready(waiting.ready);
             self.note_restored();
             output.messages.extend(waiting.messages);
         }
     }
 
-    /// A snapshot of another node counts as applied once it is on disk.
+    /// A received snapshot counts as applied once it is durable.
     fn note_restored(&mut self) {
         let log = &self.raft.raft.raft_log;
         let applied = self.applied.index.min(log.persisted);
@@ -533,7 +544,8 @@ impl QuorumNode {
             let mut data = Bytes::new();
             if entry.get_entry_type() == EntryType::EntryNormal {
                 data = entry.data.clone();
-                // Otherwise a leader that has lost the entry could overwrite it after a restart. Nothing can in a quorum of one.
+                // Otherwise a leader that has lost the entry could overwrite it after a restart. A quorum of
+                // one has no such leader.
                 self.must_note_commit |= !data.is_empty() && self.members.voters != [self.config.me];
             } else {
                 let change = decode_change(&entry.context).expect("only well-formed changes are proposed");
@@ -561,19 +573,20 @@ impl QuorumNode {
         }
     }
 
-    // ---- questions
+    // ---- queries
 
-    /// Who leads the quorum, as far as this node knows.
+    /// The current leader, or `BrokerId::NONE` if none is known.
     pub fn leader(&self) -> BrokerId {
         broker_id(self.raft.raft.leader_id)
     }
 
-    /// The newest term that this node knows.
+    /// The current term.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
     }
 
-    /// Whether this node leads and has replayed everything that was decided before: it may decide.
+    /// Whether this node is the leader and has applied all entries of earlier terms, so that it may decide
+    /// commands.
     pub fn may_decide(&self) -> bool {
         self.leads() && self.applied.term == self.term()
     }
@@ -588,7 +601,7 @@ impl QuorumNode {
         self.has_diverged
     }
 
-    /// The last entry that has come out as committed.
+    /// The last entry that was output as committed.
     pub fn applied(&self) -> LogPosition {
         self.applied
     }
@@ -598,17 +611,17 @@ impl QuorumNode {
         self.raft.raft.raft_log.last_index()
     }
 
-    /// The members, after all changes that have come out as committed.
+    /// The membership after all applied changes.
     pub fn members(&self) -> &Members {
         &self.members
     }
 
-    /// Entries since the last snapshot: when it pays to take the next one.
+    /// The number of entries applied since the last snapshot, which determines when to take the next one.
     pub fn entries_since_snapshot(&self) -> u64 {
         self.applied.index - self.raft.store().snapshot_index()
     }
 
-    /// The members as the leader sees them; empty elsewhere.
+    /// The leader's view of the members; empty on other nodes.
     pub fn member_status(&self) -> Vec<MemberStatus> {
         if !self.leads() {
             return Vec::new();
@@ -643,7 +656,7 @@ fn travelling(messages: Vec<Message>) -> Vec<QuorumMessage> {
     messages.into_iter().filter(QuorumMessage::travels).map(|raft| QuorumMessage { raft }).collect()
 }
 
-/// SplitMix64's last step.
+/// The SplitMix64 mixing function.
 pub(super) fn mix(bits: u64) -> u64 {
     let mut mixed = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

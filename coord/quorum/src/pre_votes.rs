@@ -1,17 +1,20 @@
-//! Keeps a voter that may have been rolled back from electing a leader past a reachable voter with a better log.
+//! Prevents a voter that may have been rolled back from electing a leader while a voter with a more complete
+//! log is reachable.
 //!
-//! A node that has not followed a leader since its start cannot know that its disk is current, so its pre-vote is *unverified*. A
-//! candidate that needs such a vote, its own included, first waits for the responses of the other voters. If one rejects it, the candidate
-//! gives up the round, so that this voter can win. Both are bounded, which keeps Raft's liveness.
+//! A node that has not followed a leader since its start cannot know that its disk is current, so its
+//! pre-vote is *unverified*. A candidate that needs such a vote, its own included, first waits for the
+//! responses of the other voters. If one rejects it, the candidate gives up the round, so that this voter can
+//! win. Both are bounded, which keeps Raft's liveness.
 
 use std::collections::BTreeSet;
 
 use raft::eraftpb::Message;
 
-/// In `reject_hint` of a granted pre-vote, which older releases ignore.
+/// Marks a granted pre-vote as unverified. Sent in `reject_hint`, which older releases ignore.
 pub(super) const UNVERIFIED: u64 = 1;
 
-/// Rounds that a candidate gives up. The other voter's election timeout ends at least once in that time.
+/// The maximum number of rounds that a candidate yields. The other voter's election timeout expires at least
+/// once in that time.
 const YIELDED_ROUNDS_MAX: u32 = 3;
 
 /// The responses to this node's current request for pre-votes.
@@ -24,13 +27,13 @@ pub(super) struct PreVotes {
 }
 
 impl PreVotes {
-    /// This node has sent new requests.
+    /// Starts a round, after this node has sent new pre-vote requests.
     pub(super) fn begin_round(&mut self) {
         let yielded_rounds = self.yielded_rounds + u32::from(self.is_rejected && !self.held.is_empty());
         *self = PreVotes { yielded_rounds, ..PreVotes::default() };
     }
 
-    /// Notes a response, and returns it unless it has to wait.
+    /// Records a response, and returns it unless it must be held back.
     pub(super) fn receive(&mut self, response: Message, is_candidate_verified: bool) -> Option<Message> {
         self.responders.insert(response.from);
         self.is_rejected |= response.reject;
@@ -42,7 +45,7 @@ impl PreVotes {
         None
     }
 
-    /// The votes that need not wait any longer.
+    /// Returns the held votes once they may be counted.
     pub(super) fn release(&mut self, other_voters: usize, has_timed_out: bool) -> Vec<Message> {
         let yields = self.is_rejected && self.yielded_rounds < YIELDED_ROUNDS_MAX;
         match !yields && (has_timed_out || self.responders.len() >= other_voters) {

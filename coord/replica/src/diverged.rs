@@ -1,9 +1,10 @@
-//! A follower's first contact with a leader after an unclean election, which can make the logs diverge within committed records.
+//! A follower's first contact with a leader after an unclean election, which can make the logs diverge within
+//! committed records.
 //!
-//! A follower normally keeps its tail until a batch contradicts it, and skips whatever a leader sends below its log start. Neither is
-//! safe now: the tail could be served or deleted as committed, and the leader may have other records at the deleted offsets. A record
-//! that both logs have proves that they had the same records before it, so the log is truncated there. A log without such a record is
-//! copied again.
+//! A follower normally keeps its tail until a batch contradicts it, and skips whatever a leader sends below
+//! its log start. Neither is safe now: the tail could be served or deleted as committed, and the leader may
+//! have other records at the deleted offsets. A record that both logs have proves that they had the same
+//! records before it, so the log is truncated there. A log without such a record is copied again.
 
 use coord_base::types::LeaderEpoch;
 use storage::Offset;
@@ -14,8 +15,8 @@ use super::partition::{Replica, State};
 use super::state::PartitionState;
 
 impl Replica {
-    /// Takes a newer state into account. An unclean election leaves only the new leader eligible, so the log of any replica that is
-    /// eligible now has been compared since.
+    /// Updates `unverified_since` from a newer state. An unclean election leaves only the new leader
+    /// eligible, so the log of any replica that is eligible now has been verified since.
     pub(super) fn review_unclean_election(&mut self, state: &PartitionState) {
         self.unverified_since = match state.is_eligible(self.config.me) {
             true => LeaderEpoch::UNKNOWN,
@@ -28,20 +29,22 @@ impl Replica {
         proved.is_none() && self.unverified_since > self.log.last_epoch()
     }
 
-    /// Whether the search for the last common record has reached offsets below the log's first record, which were deleted or compacted.
+    /// Whether the search for the last common record has reached offsets below the log's first record, which
+    /// were deleted or compacted.
     pub(super) fn reaches_deleted(&self, append: &Append) -> bool {
         let first = self.log.first_epoch_start();
         first > Offset::ZERO && append.previous_end <= first
     }
 
-    /// Where the records of an unverified log begin that a message does not confirm, if there are any.
+    /// The offset of the first record of an unverified log that the message does not confirm, if any.
     pub(super) fn start_of_lost_tail(&self, fitting: &Fitting) -> Option<Offset> {
         let common_end = fitting.truncate_to.unwrap_or(fitting.match_end);
         let has_tail = (self.high_watermark..self.log.end()).contains(&common_end);
         (has_tail && fitting.restart_at.is_none()).then_some(common_end)
     }
 
-    /// Where the records of earlier epochs begin that lie beyond the leader's end, if there are any. They were never committed.
+    /// The offset of the first record of an earlier epoch beyond the leader's log end, if any. Such records
+    /// were never committed.
     pub fn start_of_stale_tail(&self) -> Option<Offset> {
         let State::Follower(follower) = &self.state else { return None };
         let end = follower.match_end?;
@@ -50,7 +53,8 @@ impl Replica {
         (is_stale && (self.high_watermark..self.log.end()).contains(&end)).then_some(end)
     }
 
-    /// The log is truncated to `end`, after [`AppendOutcome::Diverged`](super::AppendOutcome::Diverged) or to drop a stale tail.
+    /// Reports that the log was truncated to `end`, after
+    /// [`AppendOutcome::Diverged`](super::AppendOutcome::Diverged) or to drop a stale tail.
     pub fn truncated_to(&mut self, end: Offset) {
         self.store(None, Some(end), &[]);
         self.check();
@@ -87,7 +91,8 @@ mod tests {
         }
     }
 
-    /// The log start of a follower with the offsets from `START` to `end`, after a leader has sent `from..from + 1` in epoch 0.
+    /// The log start of a follower with the offsets from `START` to `end`, after a leader has sent
+    /// `from..from + 1` in epoch 0.
     fn start_after(
         state: &PartitionState,
         epoch: Option<i32>,

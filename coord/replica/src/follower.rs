@@ -1,4 +1,5 @@
-//! A follower's decisions: whether batches continue its log, what of its log must go first, and what it may acknowledge.
+//! Follower state and log matching: whether a leader's batches continue the local log, and where to truncate
+//! first.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
@@ -6,12 +7,10 @@ use storage::Offset;
 use super::message::{Append, BatchSpan};
 use super::positions::LogPositions;
 
-/// How far a leader was when it last said so.
+/// The leader's offsets as of its last message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LeaderPositions {
-    /// Below it everything was committed.
     pub high_watermark: Offset,
-    /// The end of its log.
     pub log_end_offset: Offset,
 }
 
@@ -19,13 +18,12 @@ pub struct LeaderPositions {
 #[derive(Debug, Clone)]
 pub(super) struct Follower {
     pub(super) leader: BrokerId,
-    /// Below it this log is proved to be the leader's; nothing is before the first batch that fitted.
+    /// The offset below which the log is known to match the leader's. `None` until the first matching append.
     pub(super) match_end: Option<Offset>,
-    /// What the leader has heard last.
+    /// The last offset acknowledged to the leader.
     pub(super) acknowledged: Offset,
-    /// What the leader has said last of its own log.
     pub(super) leader_positions: LeaderPositions,
-    /// The log start offset that the leader has heard last, and in which of its rounds.
+    /// The round and the value of the last log start offset reported to the leader.
     pub(super) reported_log_start: Option<(u32, Offset)>,
 }
 
@@ -42,40 +40,42 @@ impl Follower {
     }
 }
 
-/// What the shell does with the batches of an [`Append`].
+/// The action that the shell must take for the batches of an [`Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// Nothing is stored: the message is out of date, or does not fit (the leader is told where the logs may agree).
+    /// Store nothing: the message has another leader epoch or does not match the log. On a mismatch, the
+    /// reply reports where the logs may agree.
     Refused,
-    /// The message contradicts what cannot be contradicted (committed records would go, or its parts do not belong together): leader or follower is broken.
-    /// Take the partition offline.
+    /// The message is inconsistent or would remove committed records, so the leader or the follower is
+    /// corrupt. Take the partition offline.
     Corrupt(&'static str),
-    /// The records from `common_end` on were lost in an unclean election. Truncate the log to its last batch below that offset, call
-    /// [`Replica::truncated_to`](super::Replica::truncated_to), and pass the message again.
+    /// The records from `common_end` on were lost in an unclean election. Truncate the log to its last batch
+    /// below that offset, call [`Replica::on_truncated`](super::Replica::on_truncated), and pass the message
+    /// again.
     Diverged {
         /// The logs agree below this offset.
         common_end: Offset,
     },
-    /// In this order: drop everything and go on at `restart_at`; truncate to `truncate_to`; append the batches after the first `skip`; forget what lies
-    /// below `log_start_offset`.
+    /// In this order: discard the log and restart it at `restart_at`; truncate to `truncate_to`; append the
+    /// batches after the first `skip`; advance the log start to `log_start_offset`.
     Store {
-        /// This log has nothing that continues the leader's at this offset.
+        /// Set if the local log cannot be continued with the leader's.
         restart_at: Option<Offset>,
-        /// The log ends here before the batches are appended; what is cut off was never committed.
+        /// The log end before the batches are appended. The truncated records were never committed.
         truncate_to: Option<Offset>,
-        /// Batches at the start of the message that the log has.
+        /// The number of leading batches that the log already has.
         skip: usize,
-        /// The leader's log begins here, and so shall this one.
+        /// The new log start offset, if the leader's has advanced.
         log_start_offset: Option<Offset>,
     },
 }
 
-/// How a message relates to a log.
+/// The result of matching a message against the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fit {
-    /// The logs may agree at the end of this epoch, and not later.
+    /// No match. The logs agree at most up to this epoch and its end offset.
     Position(LeaderEpoch, Offset),
-    /// The message makes no sense.
+    /// The message is invalid.
     Malformed(&'static str),
     /// The logs agree up to the message's start; see [`AppendOutcome::Store`].
     Fits(Fitting),
@@ -86,7 +86,7 @@ pub(super) struct Fitting {
     pub(super) restart_at: Option<Offset>,
     pub(super) truncate_to: Option<Offset>,
     pub(super) skip: usize,
-    /// Up to where the logs agree once the batches are stored.
+    /// The offset up to which the logs match once the batches are stored.
     pub(super) match_end: Offset,
 }
 
@@ -113,15 +113,16 @@ impl Fitting {
     }
 }
 
-/// Compares a message of the current leader with the log, of which everything below `proved` is known to be the leader's. A stretch of the log agrees with
-/// the leader's if the record before it has the same epoch at the same offset: an epoch has one leader, and that one gives an offset once.
+/// Matches a message of the current leader against the log, which is known to equal the leader's below
+/// `verified_end`. Two logs agree up to an offset if the preceding record has the same epoch in both, because
+/// an epoch has one leader, which assigns each offset once.
 pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, batches: &[BatchSpan]) -> Fit {
     if batches.iter().any(|batch| batch.base_offset < log.start() && log.start() < batch.end_offset) {
         return Fit::Malformed("batch spans the log start offset");
     }
     let from = append.previous_end;
     let match_end = batches.last().map_or(from, |last| last.end_offset);
-    // What this log has deleted was committed: below its start there is nothing to compare.
+    // Deleted records were committed, so there is nothing to compare below the log start.
     let is_proved = from <= log.start() || proved.is_some_and(|end| from <= end);
     let is_known = append.previous_epoch != LeaderEpoch::UNKNOWN;
     if from <= log.end() && (is_proved || is_known && log.epoch_before(from) == append.previous_epoch) {
@@ -130,13 +131,14 @@ pub(super) fn fit(log: &LogPositions, proved: Option<Offset>, append: &Append, b
     if from != append.log_start_offset {
         return position(log, append);
     }
-    // Here the leader's log begins, and what lies before it the leader has deleted.
+    // The message begins at the leader's log start, so the leader has no earlier records to send.
     let restart = Fit::Fits(Fitting::restart(append, batches));
     if from > log.end() || is_known {
         return restart;
     }
     match batches.first() {
-        // The epoch before its first record is not known any more, but that record tells as much.
+        // The leader no longer knows the epoch before its first batch, but a match of that batch proves the
+        // same.
         Some(first) if has(log, first) => Fit::Fits(continued(log, proved, append, batches, match_end)),
         Some(_) => restart,
         None if append.log_end_offset == from => restart,
@@ -152,7 +154,7 @@ pub(super) fn replace(append: &Append, batches: &[BatchSpan]) -> Fit {
     }
 }
 
-/// What is wrong with a message, whatever the follower's log holds.
+/// Returns the reason why a message is invalid regardless of the follower's log, if it is.
 pub(super) fn malformed(append: &Append, batches: &[BatchSpan]) -> Option<&'static str> {
     let mut end = append.previous_end;
     let mut epoch = append.previous_epoch;
@@ -188,9 +190,10 @@ fn continued(
     match_end: Offset,
 ) -> Fitting {
     let skip = batches.iter().take_while(|batch| has(log, batch)).count();
-    // Also when the next batch begins later: what lies in between, compaction has removed from the leader's log, and this one may have something else there.
+    // Truncate even if the next batch starts later: compaction left a gap in the leader's log, and the local
+    // log may have other records there.
     let agreed = batches[..skip].last().map_or(append.previous_end, |last| last.end_offset).max(log.start());
-    // Unless it has come from this leader, which has compacted its log since.
+    // Records in the gap that came from this leader before it compacted them are kept.
     let kept = batches.get(skip).and_then(|next| proved.map(|end| end.min(next.base_offset)));
     let agreed = agreed.max(kept.unwrap_or(agreed));
     let truncate_to = (skip < batches.len() && agreed < log.end()).then_some(agreed);
@@ -243,6 +246,6 @@ mod tests {
             fitting.keeping_committed(&log, Offset(6), &[batch]).truncate_to
         };
         assert_eq!((truncate_to(6, 12), truncate_to(8, 12)), (None, Some(Offset(6))));
-        assert_eq!(truncate_to(6, 3), Some(Offset(3)), "a conflict below the high watermark stays one");
+        assert_eq!(truncate_to(6, 3), Some(Offset(3)), "a conflict below the high watermark is still reported");
     }
 }

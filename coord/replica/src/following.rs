@@ -1,4 +1,4 @@
-//! What a follower does: stores what continues its log, and acknowledges what is on disk.
+//! A follower's input handlers: storing the leader's batches and acknowledging them once they are durable.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
@@ -10,7 +10,8 @@ use super::partition::{Effect, Replica, State};
 use super::readded;
 
 impl Replica {
-    /// The leader's message, with the batches in it. What the outcome says is as good as done: the shell must do it before the next input, and stop if it cannot.
+    /// Handles a leader's append. The replica's state already reflects the outcome, so the shell must apply
+    /// it before the next input, or stop.
     pub fn append_received(
         &mut self,
         from: BrokerId,
@@ -65,7 +66,7 @@ impl Replica {
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset }
     }
 
-    /// Whether this follower's log is proved to be that of the leader of `epoch` below `end`.
+    /// Whether this follower's log is known to match that of the leader of `epoch` below `end`.
     pub fn matches_leader(&self, epoch: LeaderEpoch, end: Offset) -> bool {
         let State::Follower(follower) = &self.state else { return false };
         epoch == self.leader_epoch && follower.match_end.is_some_and(|matched| end <= matched)
@@ -75,7 +76,8 @@ impl Replica {
         self.config.planted.has(PlantedBug::AckBeforeSync)
     }
 
-    /// Why the log cannot be truncated to `to`, if it cannot. (After an unclean election the high watermark does not count.)
+    /// Returns the reason why the log must not be truncated to `to`, if any. The high watermark is reset
+    /// after an unclean election, so it does not prevent that truncation.
     fn cannot_give_up(&self, to: Offset) -> Option<&'static str> {
         let State::Follower(follower) = &self.state else { return None };
         if follower.match_end.is_some_and(|end| to < end) {
@@ -101,7 +103,7 @@ impl Replica {
         batches.iter().for_each(|batch| self.log.append(*batch));
     }
 
-    /// What a message that fits tells besides its batches. Returns the new start of the log, if it moves.
+    /// Applies the leader's offsets from a matching message. Returns the new log start offset if it advances.
     fn learn(&mut self, append: &Append, fitting: &Fitting, effects: &mut Vec<Effect>) -> Option<Offset> {
         let State::Follower(follower) = &mut self.state else { return None };
         follower.leader_positions =
@@ -121,7 +123,8 @@ impl Replica {
         log_start_offset
     }
 
-    /// Tells the leader what is proved equal to its log and on disk; `always` also if it has heard that before.
+    /// Acknowledges the offset up to which the log matches the leader's and is durable. With `force`, does so
+    /// even if the offset has not advanced.
     pub(super) fn acknowledge(&mut self, always: bool, effects: &mut Vec<Effect>) {
         let planted = self.config.planted;
         let State::Follower(follower) = &mut self.state else { return };

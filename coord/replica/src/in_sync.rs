@@ -1,39 +1,39 @@
-//! Which replicas are in sync: what the controller has committed, what the leader has proposed, and who counts in between.
+//! A leader's view of the ISR: the committed set, the pending proposal and the maximal ISR.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::MonotonicMs;
 
-/// A leader's proposal of new in-sync replicas (AlterPartition, KIP-497). It is sent again, unchanged, until the partition's state has a later
-/// partition epoch.
+/// A leader's proposal of a new ISR (AlterPartition, KIP-497). It is retried until the partition epoch
+/// advances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterPartition {
-    /// The epoch in which the sender leads.
     pub leader_epoch: LeaderEpoch,
-    /// The state that it wants changed.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
-    /// The members, each with the broker epoch in which the leader knows its progress (KIP-903).
+    /// The proposed members, each with the broker epoch for which the leader tracked its progress (KIP-903).
     pub in_sync_replicas: Vec<(BrokerId, i64)>,
 }
 
-/// What a controller's refusal means.
+/// The reason why the controller rejected a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AlterRefusal {
-    /// The state has changed; the leader is about to hear of it.
+    /// The partition state has changed, and the leader will receive the new one.
     Outdated,
-    /// A member cannot be in sync (INELIGIBLE_REPLICA).
+    /// A proposed member may not join the ISR (INELIGIBLE_REPLICA).
     Ineligible,
 }
 
-/// The proposal under way.
+/// An in-flight proposal.
 #[derive(Debug, Clone)]
 pub(super) struct Pending {
     pub(super) proposal: AlterPartition,
-    /// Everybody whom this or an earlier proposal for the same state would add: any copy of it may still be accepted.
+    /// The replicas that this or an earlier proposal for the same partition epoch adds. Any copy may still be
+    /// accepted.
     pub(super) additions: Vec<BrokerId>,
     pub(super) sent_ms: MonotonicMs,
 }
 
-/// In-sync replicas of a leader.
+/// The committed ISR and the pending change to it.
 #[derive(Debug, Clone)]
 pub(super) struct InSync {
     pub(super) committed: Vec<BrokerId>,
@@ -41,7 +41,7 @@ pub(super) struct InSync {
 }
 
 impl InSync {
-    /// Everybody without whom nothing may be committed.
+    /// The maximal ISR: every replica that must have a record before it is committed.
     pub(super) fn maximal(&self) -> impl Iterator<Item = BrokerId> {
         let added = self.pending.iter().flat_map(|pending| pending.additions.iter().copied());
         self.committed.iter().copied().chain(added)

@@ -1,4 +1,4 @@
-//! A leader's knowledge: how far each follower is, and up to where everything is committed.
+//! Leader state, and the replication progress of each follower.
 
 use coord_base::types::BrokerId;
 use storage::{MonotonicMs, Offset};
@@ -9,19 +9,21 @@ use super::state::ReplicaBroker;
 /// A leader in one epoch.
 #[derive(Debug, Clone)]
 pub(super) struct Leader {
-    /// The end of the log when the epoch began: all that earlier leaders committed lies below it.
+    /// The log end offset at the start of the epoch. Everything that earlier leaders committed is below it.
     pub(super) epoch_start: Offset,
     pub(super) followers: Vec<Progress>,
     pub(super) in_sync: InSync,
     /// The log start offset that is sent to followers until they report it.
     pub(super) required_log_start: Offset,
-    /// The one that they need to join the ISR. It is lower in a tiered log, whose followers may keep uploaded records.
+    /// The log start offset that followers need to join the ISR. It is lower in a tiered log, whose followers
+    /// may keep uploaded records.
     pub(super) deleted_end: Offset,
     /// The records below it are in the bucket, so a new replica need not copy them (KIP-1023).
     pub(super) tiered_end: Offset,
-    /// See [`PartitionState::successors`](super::PartitionState::successors). Empty once the chunks are verified.
+    /// See [`PartitionState::successors`](super::PartitionState::successors). Empty once the chunks are
+    /// verified.
     pub(super) successors: Vec<BrokerId>,
-    /// One of them has caught up.
+    /// A successor has caught up and waits for the chunks to be verified.
     pub(super) awaits_verification: bool,
 }
 
@@ -35,30 +37,31 @@ impl Leader {
     }
 }
 
-/// What a leader knows of one follower.
+/// The replication progress of one follower.
 #[derive(Debug, Clone)]
 pub(super) struct Progress {
     pub(super) broker: ReplicaBroker,
-    /// What is sent next.
+    /// The next offset to send.
     pub(super) next: Offset,
-    /// The follower is told that the leader's log begins here, if that is later than its start.
+    /// The log start offset presented to this follower, if it is above the actual one.
     pub(super) copies_from: Offset,
-    /// Below it the follower's log is the leader's, and on disk: it has said so in this epoch and in this life.
+    /// The offset below which the follower's log matches and is durable, as acknowledged in this leader epoch
+    /// and broker epoch.
     pub(super) durable_match: Option<Offset>,
-    /// Its durable log start offset, as far as it has said so in this epoch and in this life.
+    /// The follower's durable log start offset, as reported in this leader epoch and broker epoch.
     pub(super) log_start: Offset,
-    /// Counts fresh starts: answers to what was sent before one are of no use.
+    /// Incremented whenever probing restarts, so that rejections of earlier messages can be ignored.
     pub(super) round: u32,
-    /// Whether it is not known yet where the logs agree: one message at a time.
+    /// The match point is not known yet, so only one message is sent at a time.
     pub(super) is_probing: bool,
-    /// Whether a probe waits for its answer.
     pub(super) is_asked: bool,
     pub(super) high_watermark_sent: Offset,
-    /// The latest time for which it is known that the follower had everything that the leader then had.
+    /// The latest time as of which the follower is known to have the leader's whole log.
     caught_up_ms: MonotonicMs,
-    /// A time and the end of the log then: when the follower gets there, it had caught up with that time.
+    /// A time and the log end offset at that time. When the follower reaches the offset, `caught_up_ms`
+    /// advances to the time.
     mark: Option<(MonotonicMs, Offset)>,
-    /// After it was too slow a replica does not come back before this time, so that it does not flap.
+    /// The earliest time at which a replica removed for lag may rejoin the ISR. Prevents flapping.
     rejoins_from_ms: MonotonicMs,
 }
 
@@ -80,7 +83,7 @@ impl Progress {
         }
     }
 
-    /// Starts over at `next`: what has been sent may be lost, or did not fit.
+    /// Restarts probing at `next`, because earlier messages were rejected or may be lost.
     pub(super) fn probe(&mut self, next: Offset) {
         self.next = next;
         self.round += 1;
@@ -89,7 +92,7 @@ impl Progress {
         self.high_watermark_sent = Offset::ZERO;
     }
 
-    /// Another process, or another disk: nothing that the earlier one said counts.
+    /// Resets the progress for a new broker epoch: the process, and possibly its disk, has changed.
     pub(super) fn reborn(&mut self, broker: ReplicaBroker, log_end: Offset) {
         self.broker = broker;
         self.durable_match = None;
@@ -98,7 +101,7 @@ impl Progress {
         self.probe(log_end);
     }
 
-    /// The follower has everything below `end` on disk.
+    /// Records that the follower's log is durable below `end`.
     pub(super) fn acknowledged(&mut self, end: Offset, log_end: Offset, now_ms: MonotonicMs) {
         let end = self.durable_match.map_or(end, |earlier| earlier.max(end));
         self.durable_match = Some(end);
@@ -120,7 +123,7 @@ impl Progress {
         }
     }
 
-    /// The leader's log grows beyond what the follower had: from now on it is behind.
+    /// Records an append on the leader. A follower that was caught up starts to lag now.
     pub(super) fn appended(&mut self, before: Offset, end: Offset, now_ms: MonotonicMs) {
         if self.durable_match == Some(before) {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
@@ -128,7 +131,7 @@ impl Progress {
         }
     }
 
-    /// For how long the follower has not had everything that the leader had.
+    /// The time since the follower was last caught up.
     pub(super) fn behind_ms(&self, log_end: Offset, now_ms: MonotonicMs) -> i64 {
         if self.durable_match == Some(log_end) { 0 } else { now_ms - self.caught_up_ms }
     }
@@ -142,15 +145,14 @@ impl Progress {
     }
 }
 
-/// A replica as its leader sees it, for those who ask (DescribeReplicaState, metrics).
+/// The leader's view of a replica, for DescribeReplicaState and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Which broker.
     pub id: BrokerId,
-    /// Whether the controller has it among the in-sync replicas.
+    /// Whether the replica is in the committed ISR.
     pub is_in_sync: bool,
-    /// Up to where it has the leader's log on disk, if it has said so.
+    /// The last durable end offset that the replica acknowledged, if any.
     pub durable_end: Option<Offset>,
-    /// For how long it has not had everything.
+    /// The time since the replica was last caught up.
     pub behind_ms: i64,
 }

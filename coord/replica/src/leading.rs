@@ -1,4 +1,5 @@
-//! What a leader does: appends, sends, hears answers, commits, proposes.
+//! A leader's input handlers: replicating appends, handling replies, advancing the high watermark and
+//! proposing ISR changes.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::planted::PlantedBug;
@@ -10,19 +11,20 @@ use super::message::{Append, BatchSpan, Reply, ReplyBody};
 use super::partition::{Effect, Replica, ReplicaConfig, State};
 use super::state::PartitionState;
 
-/// What a leader would say next to a follower.
+/// A preview of the next message to a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NextMessage {
-    /// Where it begins.
+    /// The offset at which the message starts.
     pub from: Offset,
-    /// Whether it asks where the logs agree.
+    /// Whether the message probes for the match point.
     pub is_probe: bool,
-    /// Whether the log has batches from there on.
+    /// Whether the log has batches at or after `from`.
     pub has_batches: bool,
 }
 
 impl Replica {
-    /// The leader has appended a batch of a producer, which must be allowed ([`Replica::may_append`]).
+    /// Reports that the leader has appended a producer's batch, which [`Replica::may_append`] must have
+    /// allowed.
     pub fn appended(
         &mut self,
         base_offset: Offset,
@@ -42,8 +44,8 @@ impl Replica {
         self.check();
     }
 
-    /// Where the message would begin that [`Replica::next_append`] would give now, and whether the follower would hear of more than a new high watermark.
-    /// `None` if there is nothing to say.
+    /// Previews the message that [`Replica::next_append`] would return, without changing state. `None` if
+    /// there is nothing to send.
     pub fn next_message(&self, to: BrokerId) -> Option<NextMessage> {
         let State::Leader(leader) = &self.state else { return None };
         let progress = leader.follower(to)?;
@@ -57,9 +59,11 @@ impl Replica {
         })
     }
 
-    /// What to send to a follower now: batches of the log from [`Append::previous_end`] on, as many as the shell thinks fit: none are needed, but one at least, if there is any, where
-    /// [`Append::previous_epoch`] is unknown. `None` if there is
-    /// nothing to say. The message counts as sent: follow with [`Replica::sent`].
+    /// Returns the next message for a follower, or `None` if there is nothing to send. The message counts as
+    /// sent, and the shell must follow up with [`Replica::on_sent`].
+    ///
+    /// The shell attaches any number of batches from [`Append::previous_end`] on. If
+    /// [`Append::previous_epoch`] is unknown, it must attach at least one, provided that the log has one.
     pub fn next_append(&mut self, to: BrokerId) -> Option<Append> {
         let State::Leader(leader) = &mut self.state else { return None };
         let progress = leader.follower_mut(to)?;
@@ -68,7 +72,7 @@ impl Replica {
         if progress.is_asked || !has_something {
             return None;
         }
-        // A follower that is behind the start of the log goes on from there.
+        // A follower that is behind the log start offset continues from there.
         let log_start_offset = self.log.start().max(progress.copies_from);
         progress.next = progress.next.max(log_start_offset);
         progress.is_asked = progress.is_probing;
@@ -84,8 +88,8 @@ impl Replica {
         })
     }
 
-    /// The message that [`Replica::next_append`] gave could not be sent, because its batches cannot be read at present. It, or what has taken its place, is still to be
-    /// said.
+    /// Reports that the message from [`Replica::next_append`] was not sent, because its batches cannot be
+    /// read at present. A message remains due.
     pub fn not_sent(&mut self, to: BrokerId) {
         if let State::Leader(leader) = &mut self.state
             && let Some(progress) = leader.follower_mut(to)
@@ -95,7 +99,7 @@ impl Replica {
         }
     }
 
-    /// The message that [`Replica::next_append`] gave has been sent with batches up to `end`.
+    /// Reports that the message from [`Replica::next_append`] was sent with batches up to `end`.
     pub fn sent(&mut self, to: BrokerId, end: Offset) {
         if let State::Leader(leader) = &mut self.state
             && let Some(progress) = leader.follower_mut(to)
@@ -104,7 +108,8 @@ impl Replica {
         }
     }
 
-    /// Lets followers that have nothing of this leader's log start at `tiered_end`, where a batch ends.
+    /// Lets followers that have none of this leader's log start at `tiered_end`, which must be a batch
+    /// boundary.
     pub fn set_tiered_end(&mut self, tiered_end: Offset) {
         if let State::Leader(leader) = &mut self.state {
             leader.tiered_end = tiered_end.min(self.log.end());
@@ -116,7 +121,7 @@ impl Replica {
         matches!(&self.state, State::Leader(leader) if leader.awaits_verification)
     }
 
-    /// The chunks of this leader's local records are intact.
+    /// Reports that the chunks of this leader's local records are intact.
     pub fn chunks_verified(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if let State::Leader(leader) = &mut self.state {
             (leader.successors, leader.awaits_verification) = (Vec::new(), false);
@@ -124,7 +129,7 @@ impl Replica {
         }
     }
 
-    /// A follower has answered.
+    /// Handles a follower's reply.
     pub fn replied(&mut self, from: BrokerId, reply: &Reply, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if reply.leader_epoch > self.leader_epoch {
             effects.push(Effect::MetadataBehind(reply.leader_epoch));
@@ -139,7 +144,7 @@ impl Replica {
             return;
         }
         match reply.body {
-            // Beyond the end of this log nothing can have been proved equal to it.
+            // No offset beyond the end of this log can have been matched.
             ReplyBody::Durable { end } if end > self.log.end() => {}
             ReplyBody::Durable { end } => {
                 progress.acknowledged(end, self.log.end(), now_ms);
@@ -152,7 +157,8 @@ impl Replica {
             }
             ReplyBody::Position { round, epoch, end } => {
                 if round.is_none_or(|round| round == progress.round) {
-                    // Only within one epoch do batches end at the same offsets; otherwise the follower's end may be amid a batch of this log.
+                    // Batch boundaries agree only within the same epoch. Otherwise the follower's end may be
+                    // inside a batch of this log.
                     let common = match self.log.end_of(epoch) {
                         (same, common) if same == epoch => common.min(end),
                         (_, common) => common,
@@ -173,8 +179,9 @@ impl Replica {
         }
     }
 
-    /// The controller has refused a proposal for this state. As a copy of it may be under way and be accepted later, those whom it adds go on counting; a
-    /// proposal of what is committed already settles the matter, because only one of both can be accepted.
+    /// Handles the controller's rejection of a proposal. A retry may still be in flight and be accepted
+    /// later, so the added replicas stay in the maximal ISR. Proposing the committed ISR again resolves this,
+    /// because only one of the two proposals can be accepted.
     pub fn alter_refused(
         &mut self,
         leader_epoch: LeaderEpoch,
@@ -200,7 +207,7 @@ impl Replica {
         effects.push(Effect::AlterPartition(pending.proposal.clone()));
     }
 
-    /// Time has passed.
+    /// Retries the pending proposal and the log start offset, and checks the ISR.
     pub fn tick(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if let State::Leader(leader) = &mut self.state
             && let Some(pending) = &mut leader.in_sync.pending
@@ -213,7 +220,7 @@ impl Replica {
         self.review_in_sync(now_ms, effects);
     }
 
-    /// Proposes other in-sync replicas if somebody is too slow or has caught up, unless a proposal is under way.
+    /// Proposes a new ISR if a follower lags or has caught up, unless a proposal is in flight.
     pub(super) fn review_in_sync(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &mut self.state else { return };
         if leader.in_sync.pending.is_some() {
@@ -261,7 +268,7 @@ impl Replica {
         leader.in_sync.pending = Some(Pending { proposal, additions, sent_ms: now_ms });
     }
 
-    /// The smallest durable end of everybody who counts.
+    /// Advances the high watermark to the smallest durable end in the maximal ISR.
     pub(super) fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &self.state else { return };
         if leader.in_sync.committed.len() < self.min_insync_replicas {
@@ -285,14 +292,14 @@ impl Replica {
             self.high_watermark = committed;
             self.high_watermark_epoch = self.leader_epoch;
             effects.push(Effect::HighWatermark(committed));
-            // Followers hear of it with the next batches; if there are none, alone.
+            // Followers receive the high watermark with the next batches, or in an empty message.
             let free = leader.followers.iter().filter(|progress| !progress.is_asked);
             effects.extend(free.map(|progress| Effect::Replicate { to: progress.broker.id }));
         }
     }
 }
 
-/// Followers that are new, gone or reborn.
+/// Tracks followers that were added, were removed or have a new broker epoch.
 pub(super) fn update_followers(
     leader: &mut Leader,
     state: &PartitionState,
@@ -337,7 +344,7 @@ mod tests {
         for (min_insync_replicas, is_proposed) in [(1, false), (2, true)] {
             let mut replica = leader(&[(2, 0)], &[1]);
             replica.min_insync_replicas = min_insync_replicas;
-            let State::Leader(leader) = &mut replica.state else { panic!("it leads") };
+            let State::Leader(leader) = &mut replica.state else { panic!("expected a leader") };
             leader.followers[0].stay_out_until(MonotonicMs(1_000));
             let body = ReplyBody::Durable { end: Offset(10) };
             let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };

@@ -1,31 +1,36 @@
-//! The replication of one partition: what a leader sends and when it commits, what a follower stores and acknowledges.
+//! The replication state machine of one partition, for both leaders and followers.
 //!
 //! | module | owns |
 //! |---|---|
-//! | `partition` | [`Replica`]: one replica of one partition; takes every input and is follower, leader, or neither |
-//! | `leading`, `leader` | what a leader does; what it knows of its followers |
-//! | `in_sync` | who is in sync: proposals to the controller, and who counts until they are answered |
-//! | `following`, `follower` | what a follower does; does a batch continue the log, what must go |
-//! | `readded` | compacted logs that may date from an earlier assignment |
-//! | `diverged` | logs that an unclean election may have left with lost records |
+//! | `partition` | [`Replica`]: one replica of a partition, which is a leader, a follower or neither |
+//! | `leader_role`, `leader` | a leader's input handlers; its state and its followers' progress |
+//! | `isr` | the committed ISR and pending proposals to change it |
+//! | `follower_role`, `follower` | a follower's input handlers; its state and log matching |
+//! | `readded_replica` | compacted logs that may date from an earlier assignment |
+//! | `unclean_election` | logs that an unclean election may have left with lost records |
 //! | `log_start` | replication of the log start offset |
-//! | `positions` | the log as replication sees it: epochs, ends, what is durable |
-//! | [`state`] | what the controller says about the partition |
-//! | `selector` | which replica a consumer had better read from |
-//! | [`message`] | what leader and follower say to each other |
+//! | `positions` | the log's epochs and its start, end and durable end offsets |
+//! | [`state`] | the partition state published by the controller |
+//! | `selector` | the preferred read replica for a consumer |
+//! | [`message`] | the messages between leader and follower |
 //!
-//! Nothing here touches records. The shell around a [`Replica`] owns the log and the connections: it feeds in what has happened (a message came, a
-//! batch was appended, a sync returned, the controller's state changed, time has passed) and carries out the [`Effect`]s; it reads batches
-//! from the log when [`Replica::next_append`] says from where. Leaders push: whatever is appended goes to the followers at once, without waiting
-//! for answers, while the leader's own sync is still under way.
+//! This crate never touches records. The shell around a [`Replica`] owns the log and the connections. It
+//! reports events (a message, an append, a completed sync, a new partition state, a tick), performs the
+//! resulting [`Effect`]s, and reads batches from the offset that [`Replica::next_append`] returns.
+//! Replication is push-based: the leader sends appends immediately, without waiting for replies or for its
+//! own sync.
 //!
-//! # Why nothing is lost
-//! A record is committed when every member of the *maximal* in-sync replicas (those that the controller has committed and those that the
-//! leader has proposed to add) has it on disk and has said so in the leader's current epoch. The controller changes in-sync replicas by compare and
-//! set, so the ones that it has committed are among the maximal ones whatever became of a proposal. Hence each of them has every committed record,
-//! and so has every leader that is elected among them. Leaving hurts nobody; who joins must have reached the high watermark and the end of the
-//! log at which the leader began, below which lies all that earlier leaders committed. A follower takes batches of the newest leader that it knows only, so
-//! an old leader, which cannot do without the new one, commits nothing any more.
+//! # Why committed records are not lost
+//! A record is committed when every member of the *maximal* ISR (the committed ISR plus the replicas that the
+//! leader has proposed to add) has acknowledged it as durable in the leader's current epoch. The controller
+//! changes the ISR by compare-and-set, so its ISR is a subset of the maximal ISR regardless of a proposal's
+//! outcome. Every ISR member therefore has every committed record, and so does every leader elected from the
+//! ISR.
+//!
+//! Shrinking the ISR preserves this. To join, a replica must reach both the high watermark and the start
+//! offset of the leader's epoch, which bounds everything that earlier leaders committed. A follower accepts
+//! batches only from the newest leader that it knows. A deposed leader needs the new leader's
+//! acknowledgement, and so can commit nothing more.
 
 mod diverged;
 mod follower;

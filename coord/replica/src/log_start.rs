@@ -1,7 +1,9 @@
-//! Replication of the log start offset that consumers see, so that deleted records stay deleted after a leader change.
+//! Replication of the log start offset that consumers see, so that deleted records stay deleted after a
+//! leader change.
 //!
-//! Every [`Append`](super::Append) carries the leader's log start offset, and a follower reports its own once that is durable. A deletion
-//! is complete when the maximal ISR has it, and a replica joins the ISR only with it.
+//! Every [`Append`](super::Append) carries the leader's log start offset, and a follower reports its own once
+//! that is durable. A deletion is complete when the maximal ISR has it, and a replica joins the ISR only with
+//! it.
 
 use coord_base::types::LeaderEpoch;
 use storage::Offset;
@@ -22,8 +24,8 @@ impl Replica {
         }
     }
 
-    /// From now on followers must report that they have this log start offset. To join the ISR, they need only `deleted_end`,
-    /// below which consumers can read nothing.
+    /// Requires followers to report the log start offset `start`. To join the ISR, they need only
+    /// `deleted_end`, below which consumers can read nothing.
     pub fn require_log_start(&mut self, start: Offset, deleted_end: Offset, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &mut self.state else { return };
         leader.required_log_start = leader.required_log_start.max(start);
@@ -55,12 +57,12 @@ impl Replica {
         self.has_enough_in_sync() && followers.all(|progress| progress.log_start >= start)
     }
 
-    /// Whether the leader has yet to hear of this log start offset in its `round`.
+    /// Whether this log start offset has yet to be reported to the leader in `round`.
     pub fn owes_log_start(&self, round: u32, start: Offset) -> bool {
         matches!(&self.state, State::Follower(follower) if follower.reported_log_start != Some((round, start)))
     }
 
-    /// The log start offset, as it was after a message of this epoch and round, is durable.
+    /// Reports that the log start offset that resulted from a message of this epoch and round is durable.
     pub fn log_start_synced(
         &mut self,
         epoch: LeaderEpoch,

@@ -1,9 +1,10 @@
-//! What leader and follower say to each other about one partition. Which partition, which cluster and between which processes is said by the channel.
+//! The messages between the leader and a follower of a partition. The channel identifies the partition, the
+//! cluster and the processes.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::Offset;
 
-/// Where one stored batch lies.
+/// The offset range and leader epoch of a stored batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchSpan {
     /// The epoch of the leader that appended it.
@@ -14,69 +15,63 @@ pub struct BatchSpan {
     pub end_offset: Offset,
 }
 
-/// Leader to follower: "after `previous_end` come these batches", without waiting for answers to earlier ones. Without batches it asks whether the logs agree
-/// up to there, or brings a new high watermark.
+/// The header of the batches that a leader sends to a follower. Appends are pipelined. Without batches, the
+/// message probes whether the logs match up to `previous_end`, or carries a new high watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Append {
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Counts the leader's fresh starts with this follower; comes back in the answer.
+    /// The leader's probing round for this follower, which a rejection echoes.
     pub round: u32,
-    /// Where the batches continue the log.
+    /// The offset at which the batches continue the log.
     pub previous_end: Offset,
-    /// The epoch of the record before that; [`LeaderEpoch::UNKNOWN`] where the leader's log begins.
+    /// The epoch of the record before `previous_end`. May be [`LeaderEpoch::UNKNOWN`] at the leader's log
+    /// start.
     pub previous_epoch: LeaderEpoch,
-    /// Below it everything is committed.
     pub high_watermark: Offset,
-    /// Where the leader's log begins.
     pub log_start_offset: Offset,
-    /// Where it ends.
     pub log_end_offset: Offset,
 }
 
-/// Follower to leader.
+/// A message from a follower to its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reply {
-    /// The registration of the process that answers: an answer of an earlier one says nothing about this disk (KIP-903).
+    /// The sender's broker epoch. A reply from an earlier registration proves nothing about the current disk
+    /// (KIP-903).
     pub broker_epoch: i64,
-    /// The newest leader epoch that the follower knows; if it is beyond the leader's, that one is deposed.
+    /// The newest leader epoch that the follower knows. If it exceeds the leader's, the leader has been
+    /// deposed.
     pub leader_epoch: LeaderEpoch,
-    /// What it says.
     pub body: ReplyBody,
 }
 
-/// What a follower says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyBody {
-    /// "Below this offset my log is yours, and on disk."
+    /// The follower's log matches the leader's and is durable below `end`.
     Durable {
-        /// The offset.
         end: Offset,
     },
-    /// "My log has no record under a later epoch than this one (or than the one that you asked for), and this epoch ends here." The leader looks for the
-    /// last point at which both logs agree (KIP-101, KIP-279).
+    /// The follower's last epoch, or its last one up to the append's `previous_epoch`, and that epoch's end
+    /// offset. The leader uses them to find the last offset at which the logs agree (KIP-101, KIP-279).
     Position {
-        /// The round of the [`Append`] that did not fit; `None` when the follower introduces itself.
+        /// The round of the rejected [`Append`]; `None` if the follower reports its position unprompted.
         round: Option<u32>,
-        /// The epoch; [`LeaderEpoch::UNKNOWN`] if there is none.
+        /// [`LeaderEpoch::UNKNOWN`] if the log has no such epoch.
         epoch: LeaderEpoch,
-        /// Where it ends.
+        /// The end offset of `epoch`.
         end: Offset,
     },
-    /// "My log start offset is this, durably." Only from format version 2 on.
+    /// The follower's durable log start offset. Requires format version 2.
     LogStart {
-        /// The offset.
         start: Offset,
     },
-    /// "You have been replaced."
+    /// The append came from a deposed leader.
     StaleLeader,
 }
 
-/// A reply with its way: effects carry it to the channel.
+/// A reply and its destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addressed {
     /// The leader.
     pub to: BrokerId,
-    /// What it is told.
     pub reply: Reply,
 }

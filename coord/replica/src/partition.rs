@@ -1,4 +1,4 @@
-//! One replica of one partition: inputs in, effects out.
+//! The state machine of one replica, which turns inputs into effects.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::planted::{Planted, PlantedBug};
@@ -12,64 +12,62 @@ use super::message::{Addressed, Reply, ReplyBody};
 use super::positions::{LogGeneration, LogPositions};
 use super::state::{PartitionState, ReplicaBroker};
 
-/// What a broker's replicas have in common.
+/// The settings that all replicas of a broker share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaConfig {
-    /// This broker.
     pub me: BrokerId,
-    /// The epoch of its registration.
+    /// The epoch of this broker's registration.
     pub broker_epoch: i64,
-    /// `replica.lag.time.max.ms`: who has not had everything for this long leaves the in-sync replicas.
+    /// `replica.lag.time.max.ms`: a follower that lags for this long is removed from the ISR.
     pub replica_lag_time_max_ms: i64,
-    /// Who has not had everything for this long leaves if `min.insync.replicas` are left without it: one slow disk shall not own everybody's latency.
+    /// A follower that lags for this long is removed if the ISR keeps `min.insync.replicas` members, so that
+    /// one slow disk does not determine produce latency.
     pub slow_replica_time_max_ms: i64,
-    /// For how long a replica that was too slow stays out at least, unless nothing can be committed without it.
+    /// The minimum time that a removed replica stays out of the ISR, unless the ISR is below
+    /// `min.insync.replicas`.
     pub rejoin_after_ms: i64,
-    /// After this time without an answer a proposal is sent again.
+    /// The interval at which a pending ISR proposal is resent.
     pub alter_partition_retry_ms: i64,
-    /// For the tests of the tests.
+    /// A planted bug, used to verify that tests detect it.
     pub planted: Planted,
 }
 
-/// Something for the shell to do.
+/// An action for the shell to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// There is something to send to a follower: ask [`Replica::next_append`] when its channel has room.
+    /// A message is due for a follower: call [`Replica::next_append`] when its channel has capacity.
     Replicate {
-        /// Which follower.
         to: BrokerId,
     },
-    /// Tell the leader.
+    /// Send a reply to the leader.
     Reply(Addressed),
-    /// Everything below is committed: consumers may read it, producers with acks=all hear of it.
+    /// The high watermark has advanced: expose the records to consumers and acknowledge acks=all producers.
     HighWatermark(Offset),
-    /// Ask the controller.
+    /// Send an ISR proposal to the controller.
     AlterPartition(AlterPartition),
-    /// The replica has another role: producers that wait get NOT_LEADER_OR_FOLLOWER unless it leads still, groups move.
+    /// The role has changed. Unless the replica still leads, waiting producers get NOT_LEADER_OR_FOLLOWER and
+    /// coordinators move.
     RoleChanged(Role),
-    /// Somebody knows of a later leader epoch: metadata is missing here.
+    /// A peer knows a later leader epoch, so the local metadata is stale.
     MetadataBehind(LeaderEpoch),
 }
 
-/// What a replica is.
+/// The role of a replica in the current leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Nobody leads, or it is not known who does.
+    /// The partition has no leader, or the leader is unknown.
     Leaderless,
-    /// Follows a leader.
     Follower {
-        /// Whom.
         leader: BrokerId,
     },
-    /// Leads.
     Leader {
-        /// The end of the log when it began to; until the high watermark gets there, the latest offset is not known
-        /// (OFFSET_NOT_AVAILABLE).
+        /// The log end offset at the start of the epoch. Until the high watermark reaches it, the latest
+        /// offset is unknown (OFFSET_NOT_AVAILABLE).
         epoch_start: Offset,
     },
 }
 
-/// Why a producer's batch is not appended.
+/// The reason why a replica rejects a producer's batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendRefusal {
     /// NOT_LEADER_OR_FOLLOWER
@@ -85,7 +83,7 @@ pub(super) enum State {
     Leader(Leader),
 }
 
-/// One replica.
+/// The replication state of one partition on this broker.
 #[derive(Debug, Clone)]
 pub struct Replica {
     pub(super) config: ReplicaConfig,
@@ -95,19 +93,21 @@ pub struct Replica {
     pub(super) high_watermark_epoch: LeaderEpoch,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) partition_epoch: i32,
-    /// The last unclean election, unless the log is known to have been compared with a leader's since. See the module `diverged`.
+    /// The epoch of the last unclean election, unless the log was verified against a leader's since. See the
+    /// module `unclean_election`.
     pub(super) unverified_since: LeaderEpoch,
     pub(super) min_insync_replicas: usize,
     pub(super) state: State,
-    /// See the module `readded`.
+    /// See the module `readded_replica`.
     pub(super) may_lack_tombstones: bool,
 }
 
 impl Replica {
-    /// A replica whose log recovery has found as `log`. It is leaderless until it hears of the partition's state.
+    /// Creates a replica from its recovered log. It is leaderless until it receives a partition state.
     ///
-    /// The metadata that a process replays at its start may be older than what it had heard before, and name a leader that has been replaced. That one may lack
-    /// what this log has of a later epoch, so the log's last epoch counts as known.
+    /// The metadata replayed at startup may be older than what the previous process saw, and name a deposed
+    /// leader that lacks this log's latest records. The leader epoch therefore starts at the log's last
+    /// epoch.
     pub fn new(config: ReplicaConfig, mut log: LogPositions) -> Self {
         log.plant(config.planted);
         Replica {
@@ -127,17 +127,15 @@ impl Replica {
         }
     }
 
-    /// What it was created with.
     pub fn config(&self) -> ReplicaConfig {
         self.config
     }
 
-    /// The log's positions.
     pub fn log(&self) -> &LogPositions {
         &self.log
     }
 
-    /// Everything below is committed.
+    /// The offset below which all records are committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
@@ -147,12 +145,11 @@ impl Replica {
         self.leader_epoch
     }
 
-    /// The version of the state that it knows.
+    /// The partition epoch of the last applied state.
     pub fn partition_epoch(&self) -> i32 {
         self.partition_epoch
     }
 
-    /// What it is.
     pub fn role(&self) -> Role {
         match &self.state {
             State::Leaderless => Role::Leaderless,
@@ -161,7 +158,7 @@ impl Replica {
         }
     }
 
-    /// Whether a producer's batch may be appended; `acks_all` if it wants to hear that all in-sync replicas have it.
+    /// Checks whether a producer's batch may be appended. `acks_all` also requires `min.insync.replicas`.
     pub fn may_append(&self, acks_all: bool) -> Result<(), AppendRefusal> {
         match &self.state {
             State::Leader(_) if acks_all && !self.has_enough_in_sync() => {
@@ -172,7 +169,7 @@ impl Replica {
         }
     }
 
-    /// Whether as many replicas are in sync as `min.insync.replicas` asks for; nothing is committed while they are not.
+    /// Whether the ISR has at least `min.insync.replicas` members. Nothing is committed while it does not.
     pub fn has_enough_in_sync(&self) -> bool {
         match &self.state {
             State::Leader(leader) => leader.in_sync.committed.len() >= self.min_insync_replicas,
@@ -180,12 +177,12 @@ impl Replica {
         }
     }
 
-    /// Whether a proposal to the controller is under way: it is sent again by [`Replica::tick`] until it is answered.
+    /// Whether an ISR proposal is in flight. [`Replica::tick`] retries it until the partition state changes.
     pub fn awaits_controller(&self) -> bool {
         matches!(&self.state, State::Leader(leader) if leader.in_sync.pending.is_some())
     }
 
-    /// The replicas as this leader sees them, without itself; empty elsewhere.
+    /// The status of each follower; empty unless this replica leads.
     pub fn followers(&self, now_ms: MonotonicMs) -> impl Iterator<Item = ReplicaStatus> {
         let (followers, in_sync): (&[Progress], &[BrokerId]) = match &self.state {
             State::Leader(leader) => (&leader.followers, &leader.in_sync.committed),
@@ -199,7 +196,7 @@ impl Replica {
         })
     }
 
-    /// How far its leader was when it last said so; `None` if this is no follower.
+    /// The leader's last reported offsets; `None` unless this replica is a follower.
     pub fn leader_positions(&self) -> Option<LeaderPositions> {
         match &self.state {
             State::Follower(follower) => Some(follower.leader_positions),
@@ -207,7 +204,8 @@ impl Replica {
         }
     }
 
-    /// The controller's word about the partition. Out of date ones are ignored; one that is as new may still say more about brokers.
+    /// Applies a partition state from the controller. A stale state is ignored, but one with the current
+    /// epochs may still update the brokers.
     pub fn state_changed(&mut self, state: &PartitionState, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if !state.is_newer_than(self.leader_epoch, self.partition_epoch) {
             let is_same =
@@ -241,7 +239,7 @@ impl Replica {
         self.check();
     }
 
-    /// Checks what holds after every input.
+    /// Asserts the invariants that hold after every input.
     pub(super) fn check(&self) {
         let (start, end) = (self.log.start(), self.log.end());
         let high_watermark = self.high_watermark;
@@ -257,7 +255,7 @@ impl Replica {
             ),
             State::Follower(follower) => debug_assert!(
                 is_within(follower.match_end),
-                "more is proved equal to the leader's log than there is: {follower:?}"
+                "the match end is beyond the log end: {follower:?}"
             ),
             State::Leaderless => {}
         }
@@ -265,7 +263,8 @@ impl Replica {
 
     fn take_role(&mut self, state: &PartitionState, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         let me = self.config.me;
-        // A state from before this process registered may name it leader; what it says is about the process that is gone, and whose log was longer.
+        // A state from before this process registered may name this broker as leader. It refers to the
+        // previous process, whose log may have been longer.
         let is_about_me =
             state.replica(me).is_some_and(|replica| replica.broker_epoch == self.config.broker_epoch);
         self.state = if state.leader == me && is_about_me {
@@ -296,7 +295,7 @@ impl Replica {
             }
             State::Follower(_) => {
                 if state.last_unclean_epoch > self.high_watermark_epoch {
-                    // What was committed before may be gone.
+                    // The unclean election may have lost committed records.
                     self.high_watermark = self.log.start();
                 }
                 self.introduce(effects);
@@ -305,7 +304,7 @@ impl Replica {
         }
     }
 
-    /// A channel to `peer` has been set up, anew if there was one: nothing that was sent over an earlier one can be relied on.
+    /// Reports a new channel to `peer`. Anything sent over an earlier channel may be lost.
     pub fn channel_opened(&mut self, peer: BrokerId, effects: &mut Vec<Effect>) {
         match &mut self.state {
             State::Leader(leader) => {
@@ -320,7 +319,7 @@ impl Replica {
         }
     }
 
-    /// The follower tells its leader where its log ends, so that the leader need not search.
+    /// Reports the follower's last epoch and log end offset to its leader, which saves probing.
     pub fn introduce(&self, effects: &mut Vec<Effect>) {
         let (epoch, end) = (self.log.last_epoch(), self.log.end());
         self.reply(ReplyBody::Position { round: None, epoch, end }, effects);
@@ -337,8 +336,9 @@ impl Replica {
         Effect::Reply(Addressed { to, reply })
     }
 
-    /// A sync has returned: everything appended in this generation of the log below `end` is on disk. Generations change with truncations
-    /// ([`LogPositions::generation`]); note the one in force when the append is handed to the journal.
+    /// Reports a completed sync: everything appended in `generation` below `end` is durable. Truncations
+    /// change the generation ([`LogPositions::generation`]), so capture it when the append is submitted to
+    /// the journal.
     pub fn synced(&mut self, generation: LogGeneration, end: Offset, effects: &mut Vec<Effect>) {
         if !self.log.synced(generation, end) {
             return;
@@ -351,7 +351,8 @@ impl Replica {
         self.check();
     }
 
-    /// What [`PlantedBug::TruncateToHighWatermark`] has a shell do when it hears that the replica follows: the new end of the log, if it was cut.
+    /// Implements [`PlantedBug::TruncateToHighWatermark`]. The shell calls it when the replica becomes a
+    /// follower. Returns the new log end if the log was truncated.
     pub fn truncate_to_high_watermark(&mut self) -> Option<Offset> {
         let is_planted = self.config.planted.has(PlantedBug::TruncateToHighWatermark);
         let cuts = is_planted && self.high_watermark < self.log.end();
@@ -361,8 +362,9 @@ impl Replica {
         })
     }
 
-    /// Retention, or DeleteRecords, has removed what lies below `to`, the beginning of a batch. Only what is committed goes, even if a replica that was started
-    /// anew has not heard yet how much that is.
+    /// Reports that retention or DeleteRecords has removed the records below the batch boundary `to`. Only
+    /// committed records are deleted, so this also raises the high watermark, which a restarted replica may
+    /// not know yet.
     pub fn log_start_advanced(&mut self, to: Offset) {
         self.high_watermark = self.high_watermark.max(to);
         self.log.advance_start(to);

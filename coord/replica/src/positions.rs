@@ -1,4 +1,4 @@
-//! A partition's log as replication sees it: where it begins and ends, which epoch each stretch has, and how much is on disk.
+//! The replication view of a log: its start, end and durable end offsets, and its leader epochs.
 
 use coord_base::types::LeaderEpoch;
 use storage::Offset;
@@ -7,11 +7,12 @@ use storage::planted::{Planted, PlantedBug};
 
 use super::message::BatchSpan;
 
-/// Counts the truncations of a log in the life of a process: a sync that was begun before one says nothing about what was appended after it.
+/// Counts a log's truncations since the process started. A sync that began before a truncation does not cover
+/// later appends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogGeneration(pub u64);
 
-/// Epochs and ends of one log.
+/// The offsets and leader epochs of one log.
 #[derive(Debug, Clone)]
 pub struct LogPositions {
     epochs: LeaderEpochCache,
@@ -21,14 +22,14 @@ pub struct LogPositions {
     end: Offset,
     durable_end: Offset,
     generation: LogGeneration,
-    /// Truncations that syncs under way may not know of: the generation that each began, and where it cut.
+    /// Truncations that may postdate a sync in flight: the generation that each started, and its offset.
     cuts: Vec<(LogGeneration, Offset)>,
     planted: Planted,
 }
 
 impl LogPositions {
-    /// The positions of a log as recovery found it: everything in it is on disk. `start` is where its first batch begins, even if consumers may only
-    /// read from a later offset on.
+    /// The positions of a recovered log, all of which is durable. `start` is the base offset of the first
+    /// batch, even if the log start offset that consumers see is higher.
     pub fn recovered(start: Offset, end: Offset, epochs: impl IntoIterator<Item = EpochEntry>) -> Self {
         assert!(start <= end, "a log that begins at {start} cannot end at {end}");
         LogPositions {
@@ -47,22 +48,21 @@ impl LogPositions {
         self.planted = planted;
     }
 
-    /// Where the log begins.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// Where it ends.
     pub fn end(&self) -> Offset {
         self.end
     }
 
-    /// Up to where it is on disk; may lie before the start when what is on disk is about to go.
+    /// The offset below which the log is durable. It may be below the start while the data on disk is being
+    /// discarded.
     pub fn durable_end(&self) -> Offset {
         self.durable_end
     }
 
-    /// The generation that appends belong to from now on.
+    /// The generation of subsequent appends.
     pub fn generation(&self) -> LogGeneration {
         self.generation
     }
@@ -90,7 +90,8 @@ impl LogPositions {
         self.epochs.entries().first().map_or(self.start, |first| first.start_offset.max(self.start))
     }
 
-    /// The largest epoch that is not larger than `epoch`, and where it ends; the start of the log if there is none.
+    /// The largest epoch up to `epoch` and its end offset; the unknown epoch and the log start if there is
+    /// none.
     pub fn end_of(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let entries = self.epochs.entries();
         let next = entries.partition_point(|entry| entry.epoch <= epoch);
@@ -102,7 +103,6 @@ impl LogPositions {
         }
     }
 
-    /// A batch was appended.
     pub(super) fn append(&mut self, span: BatchSpan) {
         assert!(
             span.base_offset >= self.end && span.end_offset > span.base_offset,
@@ -114,7 +114,7 @@ impl LogPositions {
         self.end = span.end_offset;
     }
 
-    /// Everything from `to` on goes.
+    /// Removes everything at or above `to`.
     pub(super) fn truncate(&mut self, to: Offset) {
         assert!(self.start <= to && to <= self.end, "cannot truncate [{}, {}) to {to}", self.start, self.end);
         self.epochs.truncate_back(to);
@@ -124,18 +124,19 @@ impl LogPositions {
         self.cuts.push((self.generation, to));
     }
 
-    /// Everything goes; the log goes on at `at`.
+    /// Discards the whole log and restarts it at `offset`.
     pub(super) fn restart_at(&mut self, at: Offset) {
         self.truncate(self.start);
         self.epochs = LeaderEpochCache::default();
         self.epoch_before_start = LeaderEpoch::UNKNOWN;
         self.start = at;
         self.end = at;
-        // Until that is on disk a crash may leave a log that ends earlier than records which were committed and deleted, and would give their offsets again.
+        // Until the restart is durable, a crash may leave a log that ends below committed and deleted
+        // records, and would reuse their offsets.
         self.durable_end = Offset::ZERO;
     }
 
-    /// What lies below `to` has gone.
+    /// Records the deletion of everything below `to`.
     pub(super) fn advance_start(&mut self, to: Offset) {
         assert!(to <= self.end, "a log that ends at {} cannot begin at {to}", self.end);
         if to > self.start {
@@ -145,7 +146,8 @@ impl LogPositions {
         }
     }
 
-    /// A sync has returned that covers everything appended in `generation` up to `end`. Answers whether more is durable than before.
+    /// Records a completed sync of everything appended in `generation` up to `end`. Returns whether the
+    /// durable end advanced.
     pub(super) fn synced(&mut self, generation: LogGeneration, end: Offset) -> bool {
         self.cuts.retain(|(began, _)| *began > generation);
         let cut = self.cuts.iter().map(|(_, to)| *to).min().unwrap_or(self.end);

@@ -1,12 +1,15 @@
-//! A replica of a compacted topic that may have been removed and added again without its broker seeing the removal.
+//! A replica of a compacted topic that may have been removed and added again without its broker seeing the
+//! removal.
 //!
-//! Tombstones are retained only for a partition's current replicas. A log from before the removal can therefore hold keys whose
-//! tombstones no other replica has any more, and catching up would never delete them. A removal raises the leader epoch, so only a
-//! log that ends in an earlier epoch is suspect. Metadata does not tell it from a new replica's copy.
+//! Tombstones are retained only for a partition's current replicas. A log from before the removal can
+//! therefore hold keys whose tombstones no other replica has any more, and catching up would never delete
+//! them. A removal raises the leader epoch, so only a log that ends in an earlier epoch is suspect. The
+//! metadata cannot distinguish it from a new replica's copy.
 //!
-//! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader starts to replace it,
-//! when the shell sets it aside, and for good if it already ends where the leader's does. Until then the replica acknowledges nothing in the current leader epoch
-//! and broker epoch, so the leader cannot be adding it to the ISR.
+//! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader
+//! starts to replace it, at which point the shell quarantines it. If it already ends where the leader's does,
+//! it is kept permanently. Until then the replica acknowledges nothing in the current leader epoch and broker
+//! epoch, so the leader cannot be adding it to the ISR.
 
 use coord_base::types::LeaderEpoch;
 
@@ -21,7 +24,7 @@ impl Replica {
         self.may_lack_tombstones
     }
 
-    /// Takes a newer state into account.
+    /// Updates `may_lack_tombstones` from a newer state.
     pub(super) fn review_tombstones(&mut self, state: &PartitionState, begins_epoch: bool) {
         let may_have_been_removed = state.follows_gap && begins_epoch && self.log.start() < self.log.end();
         self.may_lack_tombstones =
@@ -51,7 +54,7 @@ mod tests {
         BatchSpan { leader_epoch: LeaderEpoch(0), base_offset: Offset(base), end_offset: Offset(end) }
     }
 
-    /// What a broker hears at startup about a replica that is being added.
+    /// The state that a broker sees at startup for a replica that is being added.
     fn adding(epoch: i32) -> PartitionState {
         PartitionState {
             leader: LEADER,

@@ -1,4 +1,4 @@
-//! Which replica a consumer had better read from: the leader decides (KIP-392).
+//! The leader's selection of a preferred read replica (KIP-392).
 //!
 //! Source: `ReplicaManager.findPreferredReadReplica`, `RackAwareReplicaSelector`.
 
@@ -11,10 +11,10 @@ use super::leader::ReplicaStatus;
 use super::partition::{Replica, State};
 
 impl Replica {
-    /// The follower in the consumer's rack that is furthest, for a consumer that wants to go on at `fetch_offset`. `None`: it reads from the leader, because
-    /// that is in the consumer's rack, too, or because no follower there is in sync and has the offset; also if this is not the leader.
+    /// Returns the most caught-up in-sync follower in the consumer's rack that has `fetch_offset`. `None` if
+    /// there is no such follower, if the leader is in that rack, or if this replica is not the leader.
     ///
-    /// `rack_of` gives the racks of brokers that are there.
+    /// `rack_of` returns the racks of live brokers.
     pub fn preferred_read_replica<'a>(
         &self,
         fetch_offset: Offset,

@@ -1,4 +1,4 @@
-//! What the controller says about a partition, as a replica needs to know it.
+//! The controller's partition state, in the form that a replica needs.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use coord_metadata::PartitionImage;
@@ -6,45 +6,46 @@ use coord_metadata::PartitionImage;
 /// The broker of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaBroker {
-    /// Which broker.
     pub id: BrokerId,
     /// The epoch of its registration; -1 if it has none.
     pub broker_epoch: i64,
-    /// Whether it may be in sync: registered, not fenced, not stopping.
+    /// Whether the replica may join the ISR: its broker is registered, unfenced and not shutting down, and
+    /// the replica is not damaged.
     pub is_active: bool,
 }
 
-/// A partition's state together with what the same metadata says about its brokers.
+/// A partition's state and the status of its brokers, from the same metadata image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionState {
-    /// Who leads, or [`BrokerId::NONE`].
+    /// The leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// The version of this state.
     pub partition_epoch: i32,
-    /// Everybody who holds the partition.
     pub replicas: Vec<ReplicaBroker>,
     /// The members of `replicas` that are in sync.
     pub in_sync_replicas: Vec<BrokerId>,
     /// The other members that have every committed record (KIP-966).
     pub eligible_leader_replicas: Vec<BrokerId>,
-    /// `min.insync.replicas` of the topic, at most the number of replicas. It comes with the state so that leader and controller cannot
-    /// disagree about it for the same partition epoch.
+    /// `min.insync.replicas` of the topic, at most the number of replicas. It comes with the state so that
+    /// leader and controller cannot disagree about it for the same partition epoch.
     pub min_insync_replicas: usize,
     /// The latest epoch whose leader may have lacked committed records.
     pub last_unclean_epoch: LeaderEpoch,
-    /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor an eligible leader.
+    /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor
+    /// an eligible leader.
     pub is_adding_compacted: bool,
-    /// The replicas that a reassignment adds to a tiered partition, if it removes the leader. They skip the uploaded records, so they
-    /// join the ISR only after the leader has verified the chunks of those that it is about to delete.
+    /// The replicas that a reassignment adds to a tiered partition, if it removes the leader. They skip the
+    /// uploaded records, so they join the ISR only after the leader has verified the chunks of those that it
+    /// is about to delete.
     pub successors: Vec<BrokerId>,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
     pub follows_gap: bool,
 }
 
 impl PartitionState {
-    /// The state of `partition`; `broker` says what is known about a broker: its epoch and whether it is active.
+    /// Builds the state of `partition`. `broker` returns a registered broker's epoch and whether it is
+    /// active.
     pub fn new(
         partition: &PartitionImage,
         min_insync_replicas: usize,
@@ -73,7 +74,7 @@ impl PartitionState {
         }
     }
 
-    /// The replica on this broker.
+    /// The replica on broker `id`, if it has one.
     pub fn replica(&self, id: BrokerId) -> Option<&ReplicaBroker> {
         self.replicas.iter().find(|replica| replica.id == id)
     }
@@ -83,7 +84,7 @@ impl PartitionState {
         self.in_sync_replicas.contains(&id) || self.eligible_leader_replicas.contains(&id)
     }
 
-    /// Whether the state of the partition itself is newer than that of the two epochs.
+    /// Whether this state's epochs are newer than the given ones.
     pub(super) fn is_newer_than(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) -> bool {
         (self.leader_epoch, self.partition_epoch) > (leader_epoch, partition_epoch)
     }

@@ -1,4 +1,4 @@
-//! What tests of replicas begin with.
+//! Fixtures for replica tests.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::planted::Planted;
@@ -22,7 +22,7 @@ pub(super) fn config(me: BrokerId) -> ReplicaConfig {
     }
 }
 
-/// A leader of ten records, of which each follower has so many.
+/// A leader with ten records. `followers` has the id and the durable end offset of each follower.
 pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
     let mut log = LogPositions::recovered(Offset(0), Offset(0), Vec::new());
     log.append(BatchSpan { leader_epoch: LeaderEpoch(0), base_offset: Offset(0), end_offset: Offset(10) });

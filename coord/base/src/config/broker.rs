@@ -1,8 +1,8 @@
-//! Configs of brokers that can be changed at run time, on one broker or for the whole cluster (KIP-226).
+//! Dynamic broker configs, per broker or cluster-wide (KIP-226).
 //!
-//! They are the defaults of topic configs, under the broker's names for them (`log.retention.ms`), and the few in [`DYNAMIC_CONFIGS`].
-//! As in Kafka only the finest unit of a default is dynamic (`log.retention.ms`, not `log.retention.hours`). Every other setting of a
-//! broker comes from its file and is read-only here: [`validate`] is told their names.
+//! These are the broker-level defaults of topic configs (`log.retention.ms`) and [`DYNAMIC_CONFIGS`]. As in
+//! Kafka, only the finest unit of a default is dynamic (`log.retention.ms`, not `log.retention.hours`). All
+//! other broker settings are static and read-only; the caller of [`validate`] identifies them.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub const LOG_DIR_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.sec
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const LONG_MAX: &str = "9223372036854775807";
 
-/// Dynamic configs of brokers that are not defaults of topics, sorted by name.
+/// The dynamic broker configs that are not topic defaults, sorted by name.
 pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
     ConfigDefinition {
         name: CORDONED_LOG_DIRS,
@@ -198,7 +198,7 @@ const fn timeout(name: &'static str, default: &'static str, documentation: &'sta
     }
 }
 
-/// The definition of a dynamic config, and the name under which its values are checked.
+/// Looks up a dynamic broker config. For a topic default, returns the definition of the topic config.
 pub fn dynamic_config(name: &str) -> Option<&'static ConfigDefinition> {
     match DYNAMIC_CONFIGS.binary_search_by(|definition| definition.name.cmp(name)) {
         Ok(index) => Some(&DYNAMIC_CONFIGS[index]),
@@ -206,34 +206,34 @@ pub fn dynamic_config(name: &str) -> Option<&'static ConfigDefinition> {
     }
 }
 
-/// The topic config whose default this property gives, if the property can be changed at run time.
+/// Returns the topic config whose default this property sets, if the property is dynamic.
 fn dynamic_default(name: &str) -> Option<&'static ConfigDefinition> {
     let (definition, synonym) = topic_default(name)?;
     is_dynamic(definition, synonym).then_some(definition)
 }
 
-/// The topic config whose default this property gives.
+/// Returns the topic config whose default this property sets.
 pub fn topic_default(name: &str) -> Option<(&'static ConfigDefinition, &'static ServerSynonym)> {
     TOPIC_CONFIGS.iter().find_map(|definition| {
         definition.synonyms.iter().find(|synonym| synonym.name == name).map(|synonym| (definition, synonym))
     })
 }
 
-/// The names of all properties that give defaults of topic configs, in the order of the table.
+/// The names of all broker-level defaults of topic configs, in table order.
 pub fn topic_default_names() -> impl Iterator<Item = &'static str> {
     TOPIC_CONFIGS.iter().flat_map(|definition| definition.synonyms).map(|synonym| synonym.name)
 }
 
-/// Of several properties for one config the first, which has the finest unit, is dynamic.
+/// Whether `synonym` is dynamic. Only a config's first synonym, which has the finest unit, is.
 pub fn is_dynamic(definition: &ConfigDefinition, synonym: &ServerSynonym) -> bool {
     definition.synonyms.first() == Some(synonym)
 }
 
-/// Checks all dynamic configs of a broker, or of the cluster. `is_read_only` tells names that only the broker's file can set.
+/// Validates the dynamic configs of a broker or of the cluster. `is_read_only` identifies static settings.
 ///
 /// # Errors
-/// As Kafka, INVALID_REQUEST for a read-only name and for a bad value. A name that nobody knows is INVALID_CONFIG; Kafka keeps it,
-/// because a plug-in might know it.
+/// INVALID_REQUEST for a read-only name or an invalid value, as in Kafka. INVALID_CONFIG for an unknown name,
+/// which Kafka accepts because a plugin might use it.
 pub fn validate(
     configs: &BTreeMap<String, String>,
     is_read_only: &dyn Fn(&str) -> bool,

@@ -4,12 +4,12 @@ use super::definition::{ConfigDefinition, ConfigType, Importance, Support, Valid
 
 /// The push interval.
 pub const INTERVAL_MS: &str = "interval.ms";
-/// Which clients the subscription applies to.
+/// Selects the clients that the subscription applies to.
 pub const MATCH: &str = "match";
-/// Which metrics they push.
+/// Selects the metrics that clients push.
 pub const METRICS: &str = "metrics";
 
-/// The rows, sorted by name.
+/// The definitions, sorted by name.
 pub static CLIENT_METRICS_CONFIGS: &[ConfigDefinition] = &[
     row(
         INTERVAL_MS,
@@ -36,7 +36,7 @@ const fn row(
     ConfigDefinition { name, kind, default, valid, importance, synonyms: &[], support, documentation }
 }
 
-/// The row of this name.
+/// Looks up a definition by name.
 pub fn client_metrics_config(name: &str) -> Option<&'static ConfigDefinition> {
     CLIENT_METRICS_CONFIGS.iter().find(|definition| definition.name == name)
 }

@@ -1,4 +1,4 @@
-//! The defaults of topics that the operator has set, in a broker's file or at run time, under the broker's own names for them.
+//! Broker-level defaults of topic configs, both static and dynamic.
 
 use std::collections::BTreeMap;
 
@@ -7,33 +7,32 @@ use super::definition::{ConfigDefinition, ConfigType, ServerSynonym};
 use super::resolve::ConfigSource;
 use super::topic::TOPIC_CONFIGS;
 
-/// One property that the operator has set.
+/// A broker property that sets the default of a topic config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServerValue {
-    /// The property's name.
     pub(super) property: &'static str,
-    /// Where it was set.
     pub(super) source: ConfigSource,
-    /// Its value as written.
+    /// The value as the operator wrote it.
     pub(super) written: String,
-    /// Its value in the topic config's unit.
+    /// The value in the topic config's unit.
     pub(super) value: String,
 }
 
-/// Defaults that the operator has set, by topic config; for each the properties that speak of it, the one that wins first.
+/// The broker properties that set the default of each topic config, in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TopicDefaults {
     by_config: BTreeMap<&'static str, Vec<ServerValue>>,
 }
 
-/// Properties by name, and where they were set.
+/// A config source and its properties.
 type Layer<'a> = (ConfigSource, &'a BTreeMap<String, String>);
 
 impl TopicDefaults {
-    /// Reads broker-side properties such as `log.retention.hours`; the finer unit wins, as in Kafka.
+    /// Parses broker properties such as `log.retention.hours`. The finer unit takes precedence, as in Kafka.
     ///
     /// # Errors
-    /// Says which property has which value and what is allowed. An unknown property is an error too.
+    /// Fails for an unknown property or an invalid value. The message names the property and the allowed
+    /// values.
     pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self, String> {
         if let Some(name) = properties.keys().find(|name| topic_default(name).is_none()) {
             return Err(format!("{name} is not a broker-level default for a topic config"));
@@ -41,11 +40,12 @@ impl TopicDefaults {
         Self::read(&[(ConfigSource::StaticBroker, properties)])
     }
 
-    /// The defaults that are in force on a broker: what was set at run time on the broker itself beats what was set for the cluster, which beats the
-    /// broker's file. Names that are no defaults of topics are passed over. All values were checked when they were set.
+    /// Resolves a broker's effective defaults. Per-broker dynamic configs override cluster-wide ones, which
+    /// override the config file. Properties that are not topic defaults are ignored. All values were
+    /// validated when they were set.
     ///
     /// # Errors
-    /// As [`TopicDefaults::from_properties`], for a value that a newer version has accepted.
+    /// Fails like [`TopicDefaults::from_properties`] for a value that only a newer release accepts.
     pub fn layered(
         file: &BTreeMap<String, String>,
         cluster: &BTreeMap<String, String>,
@@ -58,7 +58,7 @@ impl TopicDefaults {
         ])
     }
 
-    /// `layers` with the one that wins first; a finer unit in any layer beats a coarser one in another.
+    /// `layers` is in order of precedence, but a finer unit in any layer overrides a coarser one.
     fn read(layers: &[Layer<'_>]) -> Result<Self, String> {
         let mut by_config: BTreeMap<&'static str, Vec<ServerValue>> = BTreeMap::new();
         for definition in TOPIC_CONFIGS {
@@ -74,7 +74,7 @@ impl TopicDefaults {
         Ok(TopicDefaults { by_config })
     }
 
-    /// What the operator has set for a topic config, the winning property first.
+    /// Returns the configured defaults of a topic config, in order of precedence.
     pub(super) fn of(&self, config: &str) -> &[ServerValue] {
         self.by_config.get(config).map_or(&[], Vec::as_slice)
     }

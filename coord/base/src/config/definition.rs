@@ -1,4 +1,4 @@
-//! What the table says about one config, and how a value is checked against it (Kafka's `ConfigDef`).
+//! The definition of a config and the validation of its values (Kafka's `ConfigDef`).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,6 @@ use crate::error::CoordError;
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
-    /// Any text.
     String,
     /// 16 bits, signed.
     Short,
@@ -17,14 +16,14 @@ pub enum ConfigType {
     Int,
     /// 64 bits, signed.
     Long,
-    /// A decimal fraction.
+    /// A 64-bit floating-point number.
     Double,
-    /// Texts separated by commas.
+    /// Comma-separated strings.
     List,
 }
 
 impl ConfigType {
-    /// The type's number in DescribeConfigs.
+    /// The type's id in DescribeConfigs.
     pub fn wire(self) -> i8 {
         match self {
             ConfigType::Boolean => 1,
@@ -37,7 +36,7 @@ impl ConfigType {
         }
     }
 
-    /// The type's name in messages.
+    /// The type's name in error messages.
     pub fn name(self) -> &'static str {
         match self {
             ConfigType::Boolean => "BOOLEAN",
@@ -51,29 +50,28 @@ impl ConfigType {
     }
 }
 
-/// Which values of the type are allowed.
+/// The allowed values of a config.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Valid {
-    /// All.
     Any,
-    /// A number not below this.
+    /// An integer with this lower bound.
     AtLeast(i64),
-    /// A number in this range, both ends included.
+    /// An integer in this inclusive range.
     Between(i64, i64),
-    /// A fraction in this range, both ends included.
+    /// A floating-point number in this inclusive range.
     Fraction(f64, f64),
-    /// One of these texts.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
-    /// A list of these texts, possibly empty.
+    /// A possibly empty list of these strings.
     ListOf(&'static [&'static str]),
-    /// -1, or a level between these.
+    /// A compression level in this inclusive range, or -1.
     Level(i64, i64),
     /// `partition:broker` pairs, or `*`.
     ThrottledReplicas,
 }
 
 impl Valid {
-    /// The allowed values in words, for documentation.
+    /// Describes the allowed values for the documentation.
     pub fn describe(self) -> String {
         match self {
             Valid::Any => "any".to_owned(),
@@ -88,63 +86,54 @@ impl Valid {
     }
 }
 
-/// How much most users should care.
+/// The importance of a config to most users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Importance {
-    /// Look at it.
     High,
-    /// Know it.
     Medium,
-    /// Leave it.
     Low,
 }
 
-/// What this broker does with a config.
+/// The extent to which this broker supports a config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
-    /// Every valid value does what the documentation says.
+    /// Every valid value behaves as documented.
     Works,
-    /// Every valid value is satisfied by what this broker does anyway; the text says why.
+    /// The broker's normal behavior satisfies every valid value, for the given reason.
     Satisfied(&'static str),
-    /// Only the default, and the values listed, are accepted; the text says why others are refused.
+    /// Only the default and the listed values are accepted. The string explains why others are rejected.
     Only(&'static [&'static str], &'static str),
 }
 
-/// A broker-side property that gives the default of a topic config.
+/// A broker property that sets the default of a topic config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerSynonym {
-    /// The property's name.
     pub name: &'static str,
-    /// What its value is multiplied by to give the topic config's (hours to milliseconds); 1 for none.
+    /// The multiplier that converts to the topic config's unit, such as hours to milliseconds; 1 if the units
+    /// match.
     pub factor: i64,
 }
 
-/// One row of the table.
+/// The name, type, default and constraints of one config.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ConfigDefinition {
-    /// The config's name.
     pub name: &'static str,
-    /// The type of its value.
     pub kind: ConfigType,
     /// The default in text form.
     pub default: &'static str,
-    /// Allowed values.
     pub valid: Valid,
-    /// How much it matters.
     pub importance: Importance,
-    /// Broker-side properties that change the default, the one that wins first.
+    /// The broker properties that override the default, in order of precedence.
     pub synonyms: &'static [ServerSynonym],
-    /// What this broker does with it.
     pub support: Support,
-    /// What it does.
     pub documentation: &'static str,
 }
 
-/// The part of a value that is wrong, and what is wrong with it.
+/// The invalid part of a value, and the reason.
 type Problem<'v> = (&'v str, String);
 
 impl ConfigDefinition {
-    /// The default as it is written under one of its properties: `168` for `log.retention.hours`.
+    /// The default in the unit of `synonym`: `168` for `log.retention.hours`.
     pub fn default_in_unit_of(&self, synonym: &ServerSynonym) -> String {
         match self.default.parse::<i64>() {
             Ok(number) if synonym.factor > 1 && number > 0 => (number / synonym.factor).to_string(),
@@ -152,12 +141,13 @@ impl ConfigDefinition {
         }
     }
 
-    /// Checks a value by type and range; the message is the one of Kafka's `ConfigException`.
+    /// Checks the type and range of a value. The error message matches Kafka's `ConfigException`.
     pub fn check(&self, value: &str) -> Result<(), String> {
         self.check_as(self.name, value)
     }
 
-    /// Like [`ConfigDefinition::check`], for a value that was given under another name, such as the broker's default of a topic config.
+    /// Like [`ConfigDefinition::check`], for a value that was given under another name, such as the broker's
+    /// default of a topic config.
     pub fn check_as(&self, name: &str, value: &str) -> Result<(), String> {
         let problem = self.problem(value);
         problem
@@ -200,7 +190,7 @@ impl ConfigDefinition {
         }
     }
 
-    /// Checks that this broker honours the value, which is valid by itself; the message says what to do instead.
+    /// Checks that this broker supports an otherwise valid value. The error message suggests an alternative.
     pub fn check_supported(&self, value: &str) -> Result<(), String> {
         self.check_supported_as(self.name, value)
     }
@@ -220,7 +210,8 @@ impl ConfigDefinition {
         }
     }
 
-    /// The value in the form in which it is compared and shown: without blanks around it and its elements, booleans in lower case.
+    /// Returns the canonical form for comparison and display: whitespace is trimmed from the value and its
+    /// elements, and booleans are lowercased.
     pub fn normalize(&self, value: &str) -> String {
         match self.kind {
             ConfigType::Boolean => value.trim().to_ascii_lowercase(),
@@ -284,10 +275,11 @@ impl ConfigDefinition {
     }
 }
 
-/// Checks configs each by itself: names that `find` knows, valid values, values that this broker honours. `kind` says what has the configs.
+/// Checks each config independently: `find` must know its name, and its value must be valid and supported.
+/// `kind` names the resource type in error messages.
 ///
 /// # Errors
-/// INVALID_CONFIG, in Kafka's words.
+/// INVALID_CONFIG, with Kafka's message.
 pub(super) fn check_each(
     configs: &BTreeMap<String, String>,
     kind: &str,
@@ -304,7 +296,7 @@ pub(super) fn check_each(
     Ok(())
 }
 
-/// The elements of a list value, without blanks around them and without empty ones.
+/// The trimmed, non-empty elements of a list value.
 pub fn list_elements(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|element| !element.is_empty())
 }

@@ -1,6 +1,7 @@
-//! Which configs a cluster may store before its format version is 2.
+//! The configs that a cluster may store before format version 2.
 //!
-//! A node of an older release ignores a config that it does not know, and as the controller rejects every later change of that resource.
+//! A node of an older release ignores a config that it does not know, and as the controller rejects every
+//! later change of that resource.
 
 use super::ConfigResourceType;
 

@@ -11,16 +11,18 @@ use super::definition::list_elements;
 use super::resolve::value_in_force;
 use super::topic::{MIGRATION_SOURCE, topic_config};
 
-/// Resolves what a topic's logs have to know: the topic's own values, else the operator's, else the built-in ones.
+/// Resolves a topic's log config from its overrides, the broker-level defaults and the built-in defaults, in
+/// that order.
 ///
-/// All values were validated when they were set; one that cannot be read all the same (written by a newer version) counts as the built-in default.
+/// Values were validated when they were set. One that still fails to parse, because a newer release wrote it,
+/// falls back to the built-in default.
 pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefaults) -> LogConfig {
     let values = Values { topic_configs, defaults };
     let fallback = LogConfig::default();
     let policy = values.text("cleanup.policy");
     let has_policy = |name| list_elements(&policy).any(|element| element == name);
     let is_mirror = !values.text(MIGRATION_SOURCE).is_empty();
-    // What the original still has, its copy has to keep.
+    // A mirror must retain every record that its source still has.
     let unless_mirror = |value: i64| if is_mirror { -1 } else { value };
     let tiering = (values.text("remote.storage.enable") == "true").then(|| values.tiering());
     LogConfig {
@@ -63,13 +65,13 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
         flush_messages: values.number("flush.messages", fallback.flush_messages),
         flush_ms: values.number("flush.ms", fallback.flush_ms),
         is_mirror,
-        // No config says so: the broker knows which topics are its own.
+        // Not a config: the broker sets this for its internal topics.
         uses_reserve: fallback.uses_reserve,
         planted: fallback.planted,
     }
 }
 
-/// What the controller has to know about a topic's replication.
+/// The replication configs of a topic that the controller uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicationConfig {
     /// `min.insync.replicas`
@@ -78,7 +80,7 @@ pub struct ReplicationConfig {
     pub allows_unclean_election: bool,
 }
 
-/// Resolves what holds for the replication of a topic.
+/// Resolves a topic's effective replication configs.
 pub fn replication_config(
     topic_configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
@@ -90,7 +92,7 @@ pub fn replication_config(
     }
 }
 
-/// What the conversion of records for old clients has to know of a topic.
+/// The topic configs that govern record conversion for old clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConversionConfig {
     /// `max.message.bytes`
@@ -99,7 +101,7 @@ pub struct ConversionConfig {
     pub message_downconversion_enable: bool,
 }
 
-/// Resolves what holds for the topic's old clients.
+/// Resolves a topic's effective conversion configs.
 pub fn conversion_config(
     topic_configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
@@ -139,7 +141,7 @@ impl Values<'_> {
     }
 
     fn text(&self, name: &str) -> String {
-        let definition = topic_config(name).expect("a name of the table");
+        let definition = topic_config(name).expect("the name is a topic config");
         value_in_force(definition, self.topic_configs, self.defaults).0
     }
 

@@ -1,17 +1,19 @@
-//! Configs as tables: names, types, defaults, ranges, documentation, and whether this broker honours them.
+//! Config definitions: names, types, defaults, ranges, documentation, and whether this broker supports them.
 //!
-//! - [`definition`]: what a table's row says ([`ConfigDefinition`]);
-//! - [`topic`]: the rows of all topic configs, and validation of what a client sets on a topic;
-//! - [`defaults`]: the operator's defaults for topics, by the broker-side names (`log.retention.hours`);
-//! - [`broker`]: the configs of brokers that can be changed at run time;
-//! - [`group`]: the configs of groups; [`client_metrics`]: those of client metrics subscriptions, and [`subscription`]: one of them, parsed;
-//! - [`mod@format`]: which configs require format version 2;
-//! - [`resource`]: what configs belong to;
-//! - [`throttle`]: which replicas are throttled;
-//! - [`resolve`]: the values in force for one topic, with their sources;
-//! - `log_config`: the same as storage's typed `LogConfig`.
+//! - [`definition`]: the definition of one config ([`ConfigDefinition`]);
+//! - [`topic`]: the definitions and the validation of topic configs;
+//! - [`defaults`]: broker-level defaults of topic configs (`log.retention.hours`);
+//! - [`broker`]: dynamic broker configs;
+//! - [`group`]: group configs;
+//! - [`client_metrics`], [`subscription`]: the configs of a client metrics subscription, and their parsed
+//!   form;
+//! - [`mod@format`]: the configs that require format version 2;
+//! - [`resource`]: the resource types that have configs;
+//! - [`throttle`]: replication throttles;
+//! - [`resolve`]: the effective values of a topic's configs, with their sources;
+//! - `log_config`: the same values as storage's typed `LogConfig`.
 //!
-//! A config of a topic either works or is refused when it is set: nothing is accepted and ignored.
+//! A topic config either takes effect or is rejected when it is set: none is silently ignored.
 
 pub mod broker;
 pub mod client_metrics;

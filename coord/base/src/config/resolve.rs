@@ -1,11 +1,11 @@
-//! The value of a config that is in force for one topic, and where it comes from.
+//! Resolution of the effective value and the source of a topic config.
 
 use std::collections::BTreeMap;
 
 use super::defaults::TopicDefaults;
 use super::definition::ConfigDefinition;
 
-/// Where a value comes from, with Kafka's numbers (`DescribeConfigsResponse.ConfigSource`).
+/// The source of a config value (Kafka's `DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigSource {
     /// Set on the topic.
@@ -16,7 +16,7 @@ pub enum ConfigSource {
     DynamicDefaultBroker,
     /// Set in the broker's configuration file, environment or flags.
     StaticBroker,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
     /// The level of a logger.
     BrokerLogger,
@@ -27,7 +27,7 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
-    /// The source's number in DescribeConfigs and CreateTopics.
+    /// The source's id in DescribeConfigs and CreateTopics.
     pub fn wire(self) -> i8 {
         match self {
             ConfigSource::Topic => 1,
@@ -42,30 +42,29 @@ impl ConfigSource {
     }
 }
 
-/// One of the values that compete for a config.
+/// The value of a config at one level of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synonym {
-    /// The name under which it was set.
+    /// The name under which the value was set.
     pub name: String,
     /// The value as it was set.
     pub value: String,
-    /// Where.
     pub source: ConfigSource,
 }
 
-/// The value in force.
+/// The effective value of a config, with its source and synonyms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EffectiveConfig {
     /// The value in the config's own unit.
     pub value: String,
-    /// Where it comes from.
     pub source: ConfigSource,
-    /// All values that were set, the one in force first, the built-in default last. As in Kafka the built-in default is left out where it belongs to
-    /// a property in another unit than the config (`log.retention.hours`) and the one in the finest unit is not set.
+    /// All configured values in order of precedence, ending with the built-in default. As in Kafka, the
+    /// built-in default is omitted if it belongs to a property in a coarser unit (`log.retention.hours`) and
+    /// the property in the finest unit is not set.
     pub synonyms: Vec<Synonym>,
 }
 
-/// Finds the value of a topic config: the topic's own, else the operator's default, else the built-in one.
+/// Resolves a topic config: the topic's override, else the broker-level default, else the built-in default.
 pub fn effective_config(
     definition: &ConfigDefinition,
     topic_configs: &BTreeMap<String, String>,
@@ -103,7 +102,7 @@ pub fn effective_config(
     EffectiveConfig { value, source, synonyms }
 }
 
-/// The value in force and its source, without the competition.
+/// The effective value and its source, without the synonyms.
 pub fn value_in_force(
     definition: &ConfigDefinition,
     topic_configs: &BTreeMap<String, String>,

@@ -1,6 +1,6 @@
-//! What configs belong to: topics, brokers, groups and so on, with Kafka's numbers and names.
+//! The resource types that have configs, with Kafka's ids and names.
 
-/// The kind of a resource that has configs (`ConfigResource.Type`).
+/// The type of a config resource (Kafka's `ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResourceType {
     /// A topic, by its name.
@@ -16,7 +16,7 @@ pub enum ConfigResourceType {
 }
 
 impl ConfigResourceType {
-    /// All kinds, by number.
+    /// All types, in order of their ids.
     pub const ALL: [ConfigResourceType; 5] = [
         ConfigResourceType::Topic,
         ConfigResourceType::Broker,
@@ -25,12 +25,11 @@ impl ConfigResourceType {
         ConfigResourceType::Group,
     ];
 
-    /// The kind of this number, if there is one.
     pub fn from_wire(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.wire() == number)
     }
 
-    /// The kind's number in requests.
+    /// The type's id in requests.
     pub fn wire(self) -> i8 {
         match self {
             ConfigResourceType::Topic => 2,
@@ -41,7 +40,7 @@ impl ConfigResourceType {
         }
     }
 
-    /// The kind's name in messages.
+    /// The type's name in error messages.
     pub fn name(self) -> &'static str {
         match self {
             ConfigResourceType::Topic => "TOPIC",

@@ -1,4 +1,4 @@
-//! One subscription, parsed from its configs. Source: `ClientMetricsConfigs`.
+//! A client metrics subscription, parsed from its configs. Source: `ClientMetricsConfigs`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,17 +11,17 @@ use crate::config::list_elements;
 use crate::error::CoordError;
 use crate::pattern::NamePattern;
 
-/// Every push is matched against all subscriptions.
+/// The maximum number of subscriptions. Every push is matched against all of them.
 pub const SUBSCRIPTIONS_MAX: usize = 100;
 const VALUE_BYTES_MAX: usize = 8 << 10;
 /// The push interval of a subscription that sets none.
 pub const DEFAULT_INTERVAL_MS: i32 = 300_000;
 const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
 
-/// What subscriptions can match on.
+/// The client attributes that subscriptions can match.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientInstance<'a> {
-    /// Assigned by the first broker that the client asks.
+    /// Assigned by the first broker that the client contacts.
     pub id: Uuid,
     /// `client.id`
     pub client_id: &'a str,
@@ -44,12 +44,11 @@ const SELECTORS: [(&str, Selector); 6] = [
     ("client_source_port", |client| client.source.port().to_string()),
 ];
 
-/// Asks some clients for some metrics.
+/// Requests a set of metrics from the matching clients.
 #[derive(Debug)]
 pub struct Subscription {
     /// The prefixes of the metrics' names.
     pub prefixes: Vec<String>,
-    /// The push interval.
     pub interval_ms: i32,
     patterns: Vec<(Selector, NamePattern)>,
 }
@@ -86,7 +85,7 @@ impl Subscription {
     }
 }
 
-/// As in Kafka, the last pattern of a selector counts.
+/// As in Kafka, the last pattern of a repeated selector wins.
 fn parse_patterns(list: &str) -> Result<Vec<(Selector, NamePattern)>, CoordError> {
     let illegal = |text: &str, why: &str| {
         CoordError::InvalidConfig(format!("Illegal client matching pattern {text}: {why}"))

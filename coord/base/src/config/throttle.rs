@@ -1,20 +1,21 @@
-//! Which replicas an operator has throttled (KIP-73): topic configs name them, dynamic configs of brokers have the rates.
+//! Replication throttles (KIP-73). Topic configs list the throttled replicas, and dynamic broker configs set
+//! the rates.
 
 use std::collections::BTreeMap;
 
 use super::definition::list_elements;
 use crate::types::{BrokerId, PartitionId};
 
-/// The dynamic config of brokers that says how many bytes per second a leader may send to throttled replicas.
+/// The broker config that limits a leader's outbound throttled replication, in bytes per second.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
-/// The dynamic config of brokers that says how many bytes per second a follower may be sent for its throttled replicas.
+/// The broker config that limits a follower's inbound throttled replication, in bytes per second.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-/// The topic config that names the replicas whose leaders are throttled.
+/// The topic config that lists the replicas throttled on the leader side.
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-/// The topic config that names the replicas that are throttled themselves.
+/// The topic config that lists the replicas throttled on the follower side.
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// Whether `broker`, when it leads the partition, is to hold what it sends to replicas that are not in sync to its rate for throttled ones.
+/// Whether `broker`, as the partition's leader, throttles replication to out-of-sync replicas.
 pub fn is_leader_throttled(
     topic_configs: &BTreeMap<String, String>,
     partition: PartitionId,
@@ -23,7 +24,7 @@ pub fn is_leader_throttled(
     names(topic_configs, LEADER_REPLICAS, partition, broker)
 }
 
-/// Whether what `broker` gets of the partition, as long as it is not in sync, is to be held to its rate for throttled replicas.
+/// Whether replication of the partition to `broker` is throttled while its replica is out of sync.
 pub fn is_follower_throttled(
     topic_configs: &BTreeMap<String, String>,
     partition: PartitionId,
@@ -63,7 +64,7 @@ mod tests {
         ] {
             let is_throttled = |listed: &str| {
                 let configs = BTreeMap::from([(config.to_owned(), listed.to_owned())]);
-                assert!(!other(&configs, PartitionId(1), BrokerId(7)), "that is the other side");
+                assert!(!other(&configs, PartitionId(1), BrokerId(7)), "the other side is not throttled");
                 asked(&configs, PartitionId(1), BrokerId(7))
             };
             assert!(is_throttled("*") && is_throttled("1:7") && is_throttled("0:3,1:7"));

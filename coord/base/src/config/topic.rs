@@ -1,4 +1,5 @@
-//! All topic configs of Kafka 4.4, with the one of Kafka 3 that old clients need, and what this broker does with each.
+//! Topic config definitions: all of Kafka 4.4, the Kafka 3 config that old clients need, and this broker's
+//! extensions.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +9,10 @@ use super::throttle::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use super::validation::STRATEGIES;
 use crate::error::CoordError;
 
-/// The config of a topic that is being copied from another cluster.
+/// The config that marks a topic as a mirror of a topic in another cluster.
 pub const MIGRATION_SOURCE: &str = "migration.source";
-/// How often tiering was disabled. The controller stores it among a topic's configs, but clients can neither see nor set it.
+/// The number of times that tiering was disabled. The controller stores it among a topic's configs, but
+/// clients can neither see nor set it.
 pub const TIERING_EPOCH: &str = "remote.storage.epoch";
 
 /// The value of [`TIERING_EPOCH`].
@@ -29,7 +31,7 @@ const fn server(name: &'static str) -> ServerSynonym {
     ServerSynonym { name, factor: 1 }
 }
 
-/// The rows, sorted by name.
+/// The definitions, sorted by name.
 pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
     ConfigDefinition {
         name: "cleanup.policy",
@@ -505,19 +507,19 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
     },
 ];
 
-/// The row of this name.
+/// Looks up a definition by name.
 pub fn topic_config(name: &str) -> Option<&'static ConfigDefinition> {
     let index = TOPIC_CONFIGS.binary_search_by(|definition| definition.name.cmp(name)).ok()?;
     Some(&TOPIC_CONFIGS[index])
 }
 
-/// Checks all configs of one topic: known names, valid values, values that this broker honours, and that they agree with each other.
+/// Validates a topic's configs: names, values, support by this broker, and constraints between configs.
 pub fn validate_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
     check_each(configs, "topic", topic_config)?;
     check_compaction_lags(configs)
 }
 
-/// The shortest compaction lag must not be longer than the longest.
+/// The minimum compaction lag must not exceed the maximum.
 fn check_compaction_lags(configs: &BTreeMap<String, String>) -> Result<(), CoordError> {
     let lag = |name| configs.get(name).and_then(|value| value.trim().parse::<i64>().ok());
     let min = lag("min.compaction.lag.ms").unwrap_or(0);

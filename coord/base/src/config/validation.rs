@@ -14,7 +14,7 @@ pub(super) const STRATEGIES: [&str; 6] = [
     "TopicRecordNameStrategy",
 ];
 
-/// What a subject is named after.
+/// The strategy for deriving a subject name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`
@@ -25,7 +25,7 @@ pub enum SubjectStrategy {
     TopicRecord,
 }
 
-/// What a topic requires of produced records.
+/// The schema validation that a topic applies to produced records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SchemaValidation {
     /// For keys and for values; `None` if they are not validated.

@@ -1,4 +1,4 @@
-//! Which entries of an access control list are valid, whom they apply to, and the filters that find them.
+//! The validation, matching and filtering of ACL entries.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use crate::error::CoordError;
 use crate::security::principal::{Principal, USER};
 use crate::security::subnet::Subnet;
 
-/// Refuses what can never match anything, in Kafka's words.
+/// Rejects an entry that could never match, with Kafka's messages.
 ///
 /// # Errors
 /// INVALID_REQUEST.
@@ -29,7 +29,7 @@ pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
         ));
     }
     if entry.host != WILDCARD && Subnet::parse(&entry.host).is_none() {
-        // Kafka takes it and never matches it.
+        // Kafka accepts such a host but never matches it.
         return invalid(format!(
             "Invalid host `{}`: expected an IP address, a subnet such as 10.0.0.0/8, or * for all hosts",
             entry.host
@@ -38,17 +38,17 @@ pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
     Ok(())
 }
 
-/// Whether the entry is about this principal.
+/// Whether the entry applies to this principal.
 pub fn is_for(entry: &AclBinding, principal: &Principal) -> bool {
     principal.is(&entry.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
 }
 
-/// Whether the entry is about clients at this address. Addresses are compared, not their texts.
+/// Whether the entry applies to clients at this address. Compares parsed addresses, not strings.
 pub fn is_from(entry: &AclBinding, host: IpAddr) -> bool {
     entry.host == WILDCARD || Subnet::parse(&entry.host).is_some_and(|subnet| subnet.contains(host))
 }
 
-/// How a filter looks at patterns.
+/// The way a filter matches resource patterns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PatternFilter {
     /// Patterns of any type with exactly this name.
@@ -60,7 +60,7 @@ pub enum PatternFilter {
 }
 
 impl PatternFilter {
-    /// Kafka's number.
+    /// Converts from Kafka's pattern type id.
     pub fn from_wire(number: i8) -> Option<PatternFilter> {
         match number {
             1 => Some(PatternFilter::Any),
@@ -70,14 +70,12 @@ impl PatternFilter {
     }
 }
 
-/// Finds entries; what is none matches everything.
+/// A filter for ACL entries. A field that is `None` matches everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AclFilter {
-    /// The type of the resources.
     pub resource_type: Option<ResourceType>,
-    /// The name, in the sense of `pattern`.
+    /// The resource name, matched according to `pattern`.
     pub resource_name: Option<String>,
-    /// How the name is looked at.
     pub pattern: PatternFilter,
     /// Exactly this principal.
     pub principal: Option<String>,
@@ -90,7 +88,7 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
-    /// A filter that finds all entries.
+    /// A filter that matches all entries.
     pub const ALL: AclFilter = AclFilter {
         resource_type: None,
         resource_name: None,
@@ -101,7 +99,7 @@ impl AclFilter {
         permission: None,
     };
 
-    /// Whether it finds the entry. Source: `ResourcePatternFilter.matches`, `AccessControlEntryFilter.matches`.
+    /// Source: `ResourcePatternFilter.matches`, `AccessControlEntryFilter.matches`.
     pub fn matches(&self, entry: &AclBinding) -> bool {
         fn is<T: PartialEq>(wanted: &Option<T>, value: &T) -> bool {
             wanted.as_ref().is_none_or(|wanted| wanted == value)
@@ -134,7 +132,8 @@ impl AclFilter {
 pub(crate) mod tests {
     use super::*;
 
-    /// An entry about `User:p` and any host: `PERMISSION OPERATION TYPE PATTERN NAME`, such as `ALLOW READ TOPIC LITERAL t`.
+    /// Parses an entry for `User:p` and any host from `PERMISSION OPERATION TYPE PATTERN NAME`, such as
+    /// `ALLOW READ TOPIC LITERAL t`.
     pub fn entry(text: &str) -> AclBinding {
         let words: Vec<&str> = text.split(' ').collect();
         AclBinding {
@@ -177,7 +176,7 @@ pub(crate) mod tests {
         assert_eq!(found(PatternFilter::Match, "b"), [false, false, true, false]);
         assert_eq!(found(PatternFilter::Only(PatternType::Literal), "ab"), [true, false, false, false]);
         let all = AclFilter { operation: Some(Operation::All), ..AclFilter::ALL };
-        assert!(!all.matches(&entries[0]), "it asks for entries that say ALL");
+        assert!(!all.matches(&entries[0]), "the filter matches only entries whose operation is ALL");
     }
 
     #[test]

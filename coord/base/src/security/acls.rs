@@ -1,4 +1,4 @@
-//! All entries of the access control lists, by the resources that they are about.
+//! All ACL entries, indexed by resource pattern.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,13 +8,13 @@ use super::acl::{AclBinding, AclFilter, PatternType, ResourceType, WILDCARD};
 /// The entries of one type of resource.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct OfType {
-    /// By the exact name; `*` among them.
+    /// Keyed by exact name, including `*`.
     literal: BTreeMap<String, BTreeSet<AclBinding>>,
-    /// By the beginning of the name.
+    /// Keyed by name prefix.
     prefixed: BTreeMap<String, BTreeSet<AclBinding>>,
 }
 
-/// All entries.
+/// The cluster's ACL entries.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
     by_type: BTreeMap<ResourceType, OfType>,
@@ -22,7 +22,7 @@ pub struct Acls {
     revision: Revision,
 }
 
-/// How entries came to be what they are does not matter.
+/// Ignores the revision.
 impl PartialEq for Acls {
     fn eq(&self, other: &Acls) -> bool {
         self.by_type == other.by_type
@@ -31,7 +31,8 @@ impl PartialEq for Acls {
 
 impl Eq for Acls {}
 
-/// Stands for one state of the entries: what is decided by it holds wherever there is the same revision. Copies have it, and nothing else in this process.
+/// Identifies one state of the ACLs within this process. Only clones share a revision, so a decision remains
+/// valid for as long as the revision is the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Revision(u64);
 
@@ -43,7 +44,7 @@ impl Revision {
 }
 
 impl Acls {
-    /// Adds an entry; one that is there already stays as it is.
+    /// Adds an entry unless it already exists.
     pub fn add(&mut self, entry: AclBinding) {
         let of_type = self.by_type.entry(entry.resource_type).or_default();
         let patterns = match entry.pattern_type {
@@ -55,7 +56,7 @@ impl Acls {
         self.revision = Revision::next();
     }
 
-    /// Removes an entry; false if there is none.
+    /// Removes an entry and returns whether it existed.
     pub fn remove(&mut self, entry: &AclBinding) -> bool {
         let Some(of_type) = self.by_type.get_mut(&entry.resource_type) else { return false };
         let patterns = match entry.pattern_type {
@@ -75,28 +76,24 @@ impl Acls {
         was_there
     }
 
-    /// What these entries are known by.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Whether there is this very entry.
     pub fn contains(&self, entry: &AclBinding) -> bool {
         self.of_pattern(entry.resource_type, entry.pattern_type, &entry.resource_name)
             .is_some_and(|entries| entries.contains(entry))
     }
 
-    /// The number of entries.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// All entries, those of one resource pattern together.
+    /// All entries, grouped by resource pattern.
     pub fn iter(&self) -> impl Iterator<Item = &AclBinding> {
         let all = self
             .by_type
@@ -105,18 +102,18 @@ impl Acls {
         all.flatten()
     }
 
-    /// The entries that a filter finds.
+    /// The entries that match a filter.
     pub fn find<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a AclBinding> {
         self.iter().filter(|entry| filter.matches(entry))
     }
 
-    /// All entries about resources of a type.
+    /// All entries for a resource type.
     pub fn of_type(&self, resource_type: ResourceType) -> impl Iterator<Item = &AclBinding> {
         let of_type = self.by_type.get(&resource_type).into_iter();
         of_type.flat_map(|of_type| of_type.literal.values().chain(of_type.prefixed.values())).flatten()
     }
 
-    /// The entries about one resource: those for its name, for all names, and for the beginnings of its name.
+    /// The entries that apply to a resource: by literal name, by wildcard or by prefix.
     pub fn about<'a>(
         &'a self,
         resource_type: ResourceType,

@@ -1,6 +1,7 @@
-//! What a client was allowed before: its next requests ask for the same.
+//! A per-client cache of allowed operations, because clients tend to repeat their requests.
 //!
-//! It holds only as long as the entries, the settings and the client are the same. What was refused is not remembered, since each refusal is told in the log.
+//! The cache is cleared when the ACLs, the authorizer settings or the client's identity change. Denials are
+//! not cached, because each one is logged.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,20 +12,20 @@ use super::acls::{Acls, Revision};
 use super::authorizer::{Asker, Question, Rules};
 use super::principal::Principal;
 
-/// So many names are remembered; further ones are asked for each time.
+/// The maximum number of cached resource names. Further names are authorized on every request.
 const NAMES_MAX: usize = 64;
-/// Longer ones are not remembered: groups and transactional ids may have any length.
+/// Longer names are not cached: group ids and transactional ids may have any length.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What one client was allowed.
+/// The operations that one client has been allowed.
 #[derive(Debug, Default)]
 pub struct Allowed {
     basis: Option<Basis>,
-    /// The operations on each name, as bits.
+    /// A bit set of the allowed operations for each resource name.
     names: AHashMap<Box<str>, u128>,
 }
 
-/// On what the answers rest.
+/// The inputs that the cached decisions depend on.
 #[derive(Debug)]
 struct Basis {
     acls: Revision,
@@ -43,7 +44,7 @@ impl Basis {
 }
 
 impl Allowed {
-    /// Whether something is allowed, by an earlier answer or that of `decide`.
+    /// Whether the request is allowed. Calls `decide` on a cache miss.
     pub fn or_decide(
         &mut self,
         acls: &Acls,
@@ -80,7 +81,7 @@ impl Allowed {
     }
 }
 
-/// Kafka's numbers of operations and types are below 16 and 8.
+/// Kafka's operation ids are below 16, and its resource type ids below 8.
 fn bit(question: Question<'_>) -> u128 {
     1 << (question.resource_type.wire() * 16 + question.operation.wire())
 }
@@ -104,7 +105,7 @@ mod tests {
         Question { operation: Operation::Read, resource_type: ResourceType::Topic, name }
     }
 
-    /// Asks as a broker does, and counts what had to be decided.
+    /// Authorizes through the cache as the broker does, and counts the misses.
     struct Client {
         allowed: Allowed,
         decided: Cell<usize>,
@@ -134,10 +135,10 @@ mod tests {
         let mut client = Client::new();
         assert!((0..5).all(|_| client.ask(&acls, &rules, "p", reading("t"))));
         assert_eq!(client.decided.get(), 1);
-        assert!(client.ask(&acls.clone(), &rules, "p", reading("t")), "a copy says the same");
+        assert!(client.ask(&acls.clone(), &rules, "p", reading("t")), "a clone has the same revision");
         assert_eq!(client.decided.get(), 1);
 
-        assert!(!client.ask(&acls, &rules, "q", reading("t")), "it has logged in as somebody else");
+        assert!(!client.ask(&acls, &rules, "q", reading("t")), "the client re-authenticated as another user");
         assert!(client.ask(&acls, &rules, "p", reading("t")));
         acls.remove(&right);
         assert!(!client.ask(&acls, &rules, "p", reading("t")));

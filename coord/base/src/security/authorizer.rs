@@ -1,10 +1,11 @@
-//! Decides who may do what, by the rules of Kafka's `StandardAuthorizer`:
+//! Authorization by the rules of Kafka's `StandardAuthorizer`:
 //!
-//! 1. Super users may do everything.
-//! 2. An entry that denies wins over all that allow. It denies exactly the operation that it names, or all.
-//! 3. An entry that allows READ, WRITE, DELETE or ALTER allows DESCRIBE, too; ALTER_CONFIGS allows DESCRIBE_CONFIGS.
-//! 4. Nobody else may do anything to a resource that any entry is about.
-//! 5. A resource that no entry is about is open to all or to nobody, by a setting.
+//! 1. Super users are allowed everything.
+//! 2. DENY overrides ALLOW. A DENY entry covers only the operation that it names, unless that is ALL.
+//! 3. Allowing READ, WRITE, DELETE or ALTER implies DESCRIBE; allowing ALTER_CONFIGS implies
+//!    DESCRIBE_CONFIGS.
+//! 4. All other access to a resource that has ACLs is denied.
+//! 5. Access to a resource without ACLs depends on `allow.everyone.if.no.acl.found`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +15,7 @@ use super::acl::{AclBinding, Operation, PatternType, Permission, ResourceType, W
 use super::acls::Acls;
 use super::principal::Principal;
 
-/// What the settings say.
+/// The authorizer's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rules {
     /// `super.users`
@@ -33,33 +34,28 @@ impl Rules {
     }
 }
 
-/// Who asks.
+/// The client that is being authorized.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
-    /// Who it is.
     pub principal: &'a Principal,
-    /// From where.
     pub host: IpAddr,
 }
 
-/// What somebody may do, by the entries and the settings of one moment.
+/// A client's access rights under one snapshot of the ACLs and the settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Rights<'a> {
-    /// The entries.
     pub acls: &'a Acls,
-    /// The settings.
     pub rules: &'a Rules,
-    /// Who it is.
     pub asker: Asker<'a>,
 }
 
 impl Rights<'_> {
-    /// Whether something may be done to a resource.
+    /// Whether the operation on the resource is allowed.
     pub fn include(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         decide(self.acls, self.rules, self.asker, Question { operation, resource_type, name }).is_allowed()
     }
 
-    /// The same for a `User` resource, which entries may name by any of the user's aliases.
+    /// Like `allows`, for a `User` resource, which entries may name by any of the user's aliases.
     pub fn include_user(&self, operation: Operation, user: &Principal) -> bool {
         let question = |name| Question { operation, resource_type: ResourceType::User, name };
         let verdicts = std::iter::once(user).chain(user.aliases());
@@ -70,27 +66,24 @@ impl Rights<'_> {
     }
 }
 
-/// What somebody wants to do.
+/// An operation on a resource that needs authorization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Question<'a> {
-    /// The operation.
     pub operation: Operation,
-    /// The resource's type.
     pub resource_type: ResourceType,
-    /// Its name.
     pub name: &'a str,
 }
 
-/// What was decided, and by which rule.
+/// An authorization result and the rule that produced it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict<'a> {
-    /// A super user asks.
+    /// The requester is a super user.
     SuperUser,
-    /// This entry decides.
+    /// This entry allows or denies the request.
     Entry(&'a AclBinding),
-    /// There are entries about the resource, and none for who asks.
+    /// The resource has entries, but none matches the requester and the operation.
     NoEntryForAsker,
-    /// There are no entries about the resource; whether that means everybody.
+    /// The resource has no entries.
     NoEntry {
         /// `allow.everyone.if.no.acl.found`
         is_open: bool,
@@ -98,7 +91,6 @@ pub enum Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    /// Whether it may be done.
     pub fn is_allowed(&self) -> bool {
         match self {
             Verdict::SuperUser => true,
@@ -109,7 +101,7 @@ impl Verdict<'_> {
     }
 }
 
-/// Decides on one question.
+/// Authorizes one operation.
 pub fn decide<'a>(acls: &'a Acls, rules: &Rules, asker: Asker<'_>, question: Question<'a>) -> Verdict<'a> {
     if rules.is_super_user(asker.principal) {
         return Verdict::SuperUser;
@@ -152,7 +144,8 @@ fn allows(entry: Operation, asked: Operation) -> bool {
         }
 }
 
-/// Whether there is any resource of the type, existing or not, to which it may be done. Source: `Authorizer.authorizeByResourceType`.
+/// Whether the operation is allowed on any resource of the type, existing or not. Source:
+/// `Authorizer.authorizeByResourceType`.
 pub fn allows_any(
     acls: &Acls,
     rules: &Rules,
@@ -160,7 +153,7 @@ pub fn allows_any(
     operation: Operation,
     resource_type: ResourceType,
 ) -> bool {
-    // A name that nobody uses: super users may, and everybody where nothing is said.
+    // Probing an arbitrary name covers super users and `allow.everyone.if.no.acl.found`.
     let probe = Question { operation, resource_type, name: "hardcode" };
     if decide(acls, rules, asker, probe).is_allowed() {
         return true;
@@ -217,7 +210,7 @@ mod tests {
         let acls = acls(&["ALLOW ALL TOPIC LITERAL *", "DENY READ TOPIC PREFIXED secret-"]);
         assert!(is_allowed(&acls, Operation::Read, "public"));
         assert!(!is_allowed(&acls, Operation::Read, "secret-1"));
-        assert!(is_allowed(&acls, Operation::Describe, "secret-1"), "to deny READ denies nothing else");
+        assert!(is_allowed(&acls, Operation::Describe, "secret-1"), "denying READ does not deny DESCRIBE");
     }
 
     #[test]
@@ -276,7 +269,7 @@ mod tests {
         assert!(is_allowed(&[], true) && !is_allowed(&[], false));
     }
 
-    /// The rules once more, over a plain list of entries.
+    /// A reference implementation that scans a list of entries.
     fn naive(entries: &[AclBinding], rules: &Rules, asker: Asker<'_>, question: Question<'_>) -> bool {
         let about = |entry: &&AclBinding| {
             entry.resource_type == question.resource_type

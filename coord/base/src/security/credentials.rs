@@ -1,29 +1,26 @@
-//! The users of SCRAM, and what the cluster keeps of their passwords.
+//! SCRAM credentials and the users file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use protocol::sasl::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ServerKeys, from_base64, to_base64};
 
-/// What is kept of a user's password for one mechanism. The password cannot be had back from it.
+/// A user's credential for one mechanism. The password cannot be recovered from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// Random, different for each credential.
     pub salt: Vec<u8>,
-    /// How long a guess takes.
+    /// The iteration count, which determines the cost of a password guess.
     pub iterations: u32,
-    /// What the client's proof is checked by.
+    /// The keys that verify the client's proof.
     pub keys: ServerKeys,
 }
 
-/// A user with one credential, as a line of a file of users: `MECHANISM ITERATIONS SALT STORED_KEY SERVER_KEY USER`, bytes in base64.
+/// One line of a users file: `MECHANISM ITERATIONS SALT STORED_KEY SERVER_KEY USER`, with bytes in base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserLine {
-    /// The user's name.
     pub user: String,
-    /// By which mechanism.
     pub mechanism: Mechanism,
-    /// What is kept of the password.
     pub credential: ScramCredential,
 }
 
@@ -36,10 +33,10 @@ impl fmt::Display for UserLine {
 }
 
 impl UserLine {
-    /// Reads a file of users. Empty lines and those that begin with `#` are passed over; the error names the line, and nothing that is in it.
+    /// Parses a users file, skipping empty lines and lines that start with `#`.
     ///
     /// # Errors
-    /// A line that is none of a user.
+    /// A line is invalid. The message has the line number but none of the line's content.
     pub fn read_all(text: &str) -> Result<Vec<UserLine>, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let lines = text.lines().map(str::trim).enumerate();
@@ -109,12 +106,11 @@ impl Credentials {
         self.ring.range(from..).next().or(self.ring.first()).map(|(_, user)| user.as_str())
     }
 
-    /// Whether there are no users.
     pub fn is_empty(&self) -> bool {
         self.by_user.is_empty()
     }
 
-    /// Sets a credential, or removes it; false if there was none to remove.
+    /// Sets or removes a credential. Returns false if there was none to remove.
     pub fn set(&mut self, user: &str, mechanism: Mechanism, credential: Option<ScramCredential>) -> bool {
         match credential {
             Some(credential) => {

@@ -1,8 +1,10 @@
-//! The salt and iteration count that SCRAM shows for a user that does not exist, so that clients cannot enumerate users.
+//! The salt and iteration count that SCRAM shows for a user that does not exist, so that clients cannot
+//! enumerate users.
 //!
-//! Real credentials differ by the tool that made them: in the salt's length and format, in the iteration count, and in
-//! whether both mechanisms share a salt. A decoy takes these from a real user and the salt's content from a keyed hash of
-//! the name, so it is the same on every broker and does not change when passwords do.
+//! Real credentials differ by the tool that made them: in the salt's length and format, in the iteration
+//! count, and in whether both mechanisms share a salt. A decoy takes these from a real user and the salt's
+//! content from a keyed hash of the name, so it is the same on every broker and does not change when
+//! passwords do.
 
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
 
@@ -11,9 +13,7 @@ use super::Credentials;
 /// The public part of a credential that does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decoy {
-    /// The salt.
     pub salt: Vec<u8>,
-    /// The iteration count.
     pub iterations: u32,
 }
 
@@ -41,8 +41,8 @@ impl Decoy {
         Decoy { salt: expand(random.as_bytes(), SALT_BYTES), iterations: ITERATIONS_MIN }
     }
 
-    /// The hashes that make a failed PLAIN login of an unknown user take as long as that of a real one, if the credentials
-    /// of `mechanisms` are checked. Each is a mechanism and an iteration count.
+    /// The hashes that make a failed PLAIN login of an unknown user take as long as that of a real one, if
+    /// the credentials of `mechanisms` are checked. Each is a mechanism and an iteration count.
     pub fn cost(
         credentials: &Credentials,
         key: &[u8],

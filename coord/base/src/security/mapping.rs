@@ -1,14 +1,14 @@
-//! From the subject of a client's certificate to the name of a user (`ssl.principal.mapping.rules`, KIP-371).
+//! The mapping of client certificate subjects to user names (`ssl.principal.mapping.rules`, KIP-371).
 //!
-//! Rules are separated by commas, and the first whose pattern matches the whole subject counts: `RULE:^CN=(.*?),.*$/$1/L, DEFAULT`. `L` and `U` make letters small or
-//! capital; `DEFAULT` is the subject itself.
+//! Rules are separated by commas, and the first whose pattern matches the whole subject applies:
+//! `RULE:^CN=(.*?),.*$/$1/L, DEFAULT`. `L` and `U` convert the result to lowercase or uppercase; `DEFAULT`
+//! yields the subject itself.
 
 use regex::Regex;
 
-/// The longest list of rules that is taken, in bytes.
 const RULES_BYTES_MAX: usize = 16 * 1024;
 
-/// All rules in their order.
+/// An ordered list of mapping rules.
 #[derive(Debug, Clone)]
 pub struct SubjectMapping(Vec<Rule>);
 
@@ -25,10 +25,10 @@ enum Case {
 }
 
 impl SubjectMapping {
-    /// Reads rules; no text is the default.
+    /// Parses a list of rules. An empty list is equivalent to `DEFAULT`.
     ///
     /// # Errors
-    /// Which part is no rule.
+    /// The text is too long or has an invalid rule, which the message quotes.
     pub fn parse(text: &str) -> Result<SubjectMapping, String> {
         if text.len() > RULES_BYTES_MAX {
             return Err(format!("rules are longer than {RULES_BYTES_MAX} bytes"));
@@ -69,7 +69,7 @@ impl SubjectMapping {
         Ok(SubjectMapping(rules))
     }
 
-    /// The name for a subject; none if no rule matches it.
+    /// Maps a subject to a user name. Returns `None` if no rule matches.
     pub fn name(&self, subject: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
@@ -87,7 +87,7 @@ impl SubjectMapping {
     }
 }
 
-/// The text before the first slash without a backslash in front, and what is behind it.
+/// Splits the text at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     let end = text.bytes().position(|byte| {
@@ -98,7 +98,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-/// Translates Java's references. There, a reference has as many digits as still name one of the `count` groups: `$1x` is group 1 and an x.
+/// Translates Java's group references. Java consumes digits for as long as they name one of the `count`
+/// groups: `$1x` is group 1 followed by an x.
 fn groups(replacement: &str, count: usize) -> String {
     let mut result = String::with_capacity(replacement.len() + 2);
     let mut rest = replacement.chars().peekable();

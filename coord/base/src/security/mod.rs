@@ -1,16 +1,16 @@
-//! Who may do what: users, access control lists and quotas, as functions of the metadata.
+//! Authentication, authorization and quotas, as pure functions of the metadata.
 //!
-//! - [`principal`]: who somebody is;
-//! - [`acl`]: one entry of an access control list, and what finds entries;
-//! - [`acls`]: all entries, by resource;
-//! - [`allowed`]: what a client was allowed before;
-//! - [`authorizer`]: decides on a question by the entries and the settings;
-//! - [`credentials`]: the users of SCRAM;
-//! - [`decoy`]: what is shown for users that do not exist;
-//! - [`mapping`]: from certificates to names;
-//! - [`quotas`]: how much clients may have;
-//! - [`rate`]: how much was used lately;
-//! - [`sasl`]: the server's side of a login;
+//! - [`principal`]: client identities;
+//! - [`acl`]: the validation, matching and filtering of ACL entries;
+//! - [`acls`]: all ACL entries, indexed by resource;
+//! - [`authorization_cache`]: a per-client cache of allowed operations;
+//! - [`authorizer`]: authorization decisions;
+//! - [`credentials`]: SCRAM credentials;
+//! - [`decoy`]: fake SCRAM parameters for unknown users;
+//! - [`mapping`]: the mapping of certificate subjects to user names;
+//! - [`quotas`]: client quotas;
+//! - [`rate`]: usage rates and throttle times;
+//! - [`sasl`]: the server side of a SCRAM exchange;
 //! - `subnet`: the hosts of ACLs;
 //! - [`tokens`]: delegation tokens.
 

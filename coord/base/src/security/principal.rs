@@ -1,15 +1,16 @@
-//! Who somebody is.
+//! Principals: the identities of clients.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-/// The type of all principals that this broker gives out.
+/// The type of all principals that this broker assigns.
 pub const USER: &str = "User";
 
 /// A principal as Kafka writes it: `User:alice`.
 ///
-/// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those spellings are the
-/// principal's aliases: an ACL, super user or quota that names one of them applies too. Compare with [`Principal::is`].
+/// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those
+/// spellings are the principal's aliases: an ACL, super user or quota that names one of them applies too.
+/// Compare with [`Principal::is`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     text: Arc<str>,
@@ -17,12 +18,11 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The user of this name.
     pub fn user(name: &str) -> Principal {
         Principal { text: format!("{USER}:{name}").into(), aliases: None }
     }
 
-    /// The user with the first name, whose aliases are the others; none without a name.
+    /// Creates a user from the first name, with the remaining names as aliases. `None` if `names` is empty.
     pub fn user_with_aliases<'n>(names: impl IntoIterator<Item = &'n str>) -> Option<Principal> {
         let mut all = names.into_iter().map(Principal::user);
         let first = all.next()?;
@@ -31,13 +31,13 @@ impl Principal {
         Some(Principal { aliases, ..first })
     }
 
-    /// Who has not said who he is.
+    /// The principal of unauthenticated clients.
     pub fn anonymous() -> Principal {
         static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
         ANONYMOUS.clone()
     }
 
-    /// Reads `TYPE:NAME`; none without a type, a name and the colon between them.
+    /// Parses `TYPE:NAME`. Both parts must be non-empty.
     pub fn parse(text: &str) -> Option<Principal> {
         let (kind, name) = text.split_once(':')?;
         (!kind.is_empty() && !name.is_empty()).then(|| Principal { text: text.into(), aliases: None })
@@ -58,12 +58,12 @@ impl Principal {
         &self.text
     }
 
-    /// Its other spellings, in the order given.
+    /// The alternative spellings, in the order given.
     pub fn aliases(&self) -> &[Principal] {
         self.aliases.as_deref().unwrap_or_default()
     }
 
-    /// Its name, followed by those of its aliases.
+    /// The principal's name, followed by those of its aliases.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self).chain(self.aliases()).map(Principal::name)
     }

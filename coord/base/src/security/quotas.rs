@@ -1,30 +1,28 @@
-//! Quotas of clients: how much a user, a client id or an address may have of this broker (KIP-13, 124, 546, 599, 612).
+//! Per-broker client quotas for users, client ids and IP addresses (KIP-13, 124, 546, 599, 612).
 
 use std::collections::BTreeMap;
 
 use crate::error::CoordError;
 
-/// Somebody who has a quota, or everybody of a kind who has none of his own.
+/// One component of a quota entity: a specific name, or the default.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EntityName {
-    /// Everybody who is not named.
+    /// Applies to every name that has no quota of its own.
     Default,
-    /// This one.
     Named(String),
 }
 
-/// Whom a quota is for. At least one part is there; an address stands alone.
+/// The entity that a quota applies to. At least one component is set, and `ip` cannot be combined with the
+/// others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct QuotaEntity {
-    /// A user.
     pub user: Option<EntityName>,
     /// A client id, which clients choose themselves.
     pub client_id: Option<EntityName>,
-    /// An address.
     pub ip: Option<EntityName>,
 }
 
-/// Kafka's names of the parts.
+/// Kafka's names of the entity types.
 pub const USER: &str = "user";
 /// See [`USER`].
 pub const CLIENT_ID: &str = "client-id";
@@ -32,7 +30,7 @@ pub const CLIENT_ID: &str = "client-id";
 pub const IP: &str = "ip";
 
 impl QuotaEntity {
-    /// The entity of these parts, as requests name them; a name of `None` is the default.
+    /// Builds an entity from the (type, name) pairs of a request. A name of `None` selects the default.
     ///
     /// # Errors
     /// INVALID_REQUEST.
@@ -72,7 +70,7 @@ impl QuotaEntity {
         }
     }
 
-    /// The parts, as answers name them.
+    /// The (type, name) pairs, as used in responses.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
         let parts = [(USER, &self.user), (CLIENT_ID, &self.client_id), (IP, &self.ip)];
         parts.into_iter().filter_map(|(kind, part)| {
@@ -85,23 +83,22 @@ impl QuotaEntity {
     }
 }
 
-/// What is limited.
+/// The quantity that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKey {
-    /// Bytes produced in a second.
+    /// Bytes produced per second.
     ProducerByteRate,
-    /// Bytes fetched in a second.
+    /// Bytes fetched per second.
     ConsumerByteRate,
-    /// Time that requests take, in percent of one core.
+    /// Request processing time, in percent of one core.
     RequestPercentage,
-    /// Topics and partitions created and deleted in a second.
+    /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// Connections made in a second.
+    /// New connections per second.
     ConnectionCreationRate,
 }
 
 impl QuotaKey {
-    /// All of them.
     pub const ALL: [QuotaKey; 5] = [
         QuotaKey::ProducerByteRate,
         QuotaKey::ConsumerByteRate,
@@ -121,12 +118,12 @@ impl QuotaKey {
         }
     }
 
-    /// The key of this name.
     pub fn from_name(name: &str) -> Option<QuotaKey> {
         Self::ALL.into_iter().find(|key| key.name() == name)
     }
 
-    /// Whether the entity can have this quota with this value. Source: `ClientQuotaControlManager.validateQuotaKeyValue`.
+    /// Checks that this key and value are valid for the entity. Source:
+    /// `ClientQuotaControlManager.validateQuotaKeyValue`.
     ///
     /// # Errors
     /// INVALID_REQUEST.
@@ -157,7 +154,7 @@ pub struct QuotaValue(pub f64);
 // Values are checked when they are set: there are no NaNs.
 impl Eq for QuotaValue {}
 
-/// All quotas.
+/// The cluster's client quotas, by entity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>);
 
@@ -167,7 +164,6 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// Whether nobody has any.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -198,13 +194,14 @@ impl Quotas {
         }
     }
 
-    /// The quota of an entity itself.
+    /// The quota set on exactly this entity, ignoring defaults.
     pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<f64> {
         Some(self.0.get(entity)?.get(&key)?.0)
     }
 
-    /// The quota that holds for a client, with whom it is for: all who share that entity share the quota. The first that exists, as in Kafka: of the user and
-    /// the client id, of the user and the default client id, of the user, of the default user with the same three, of the client id, of the default one.
+    /// Resolves a client's quota, and the entity whose clients share it. The precedence is Kafka's: the user
+    /// with the client id, with the default client id, and alone; the same three for the default user; the
+    /// client id; the default client id.
     pub fn find(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<(QuotaEntity, f64)> {
         if self.0.is_empty() {
             return None;
@@ -220,7 +217,7 @@ impl Quotas {
             .filter_map(|entity| Some((self.get(&entity, key)?, entity)))
             .map(|(value, entity)| (entity, value))
             .next()?;
-        // A default is a quota for each of those whom it is for.
+        // A default quota applies to each user or client id separately.
         let each = |part: Option<EntityName>, name: &str| part.map(|_| EntityName::Named(name.to_owned()));
         Some((
             QuotaEntity {
@@ -232,7 +229,7 @@ impl Quotas {
         ))
     }
 
-    /// How many connections an address may make in a second.
+    /// The limit on new connections per second from an address.
     pub fn connection_rate(&self, address: std::net::IpAddr) -> Option<f64> {
         let of = |ip| {
             self.get(

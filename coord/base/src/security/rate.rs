@@ -1,16 +1,16 @@
-//! How much of something was used lately, and how long somebody has to wait who has used too much (KIP-13, KIP-124, KIP-599).
+//! Usage rates and throttle times for quota enforcement (KIP-13, KIP-124, KIP-599).
 
 /// Length of one sample.
 const SAMPLE_MS: i64 = 1_000;
 /// Kafka's `quota.window.num`.
 const SAMPLES: usize = 11;
-/// A quota is looked at over at least so long: who was quiet may use so much of it at once.
+/// The minimum window over which a rate is measured. An idle client may use this window's quota in one burst.
 pub const WINDOW_MS: i64 = SAMPLE_MS * (SAMPLES as i64 - 1);
 
-/// What was used in the last seconds.
+/// Usage over a sliding window of samples.
 #[derive(Debug, Clone, Default)]
 pub struct Rate {
-    /// By their place in time, modulo their number.
+    /// A ring buffer, indexed by sample number modulo `SAMPLES`.
     samples: [Sample; SAMPLES],
 }
 
@@ -21,7 +21,6 @@ struct Sample {
 }
 
 impl Rate {
-    /// Notes that so much was used.
     pub fn record(&mut self, now_ms: i64, amount: f64) {
         let number = now_ms.div_euclid(SAMPLE_MS);
         let sample = &mut self.samples[number.rem_euclid(SAMPLES as i64) as usize];
@@ -31,7 +30,7 @@ impl Rate {
         sample.amount += amount;
     }
 
-    /// How much was used in a second, and over how many milliseconds that was looked at.
+    /// Returns the rate per second and the length of the measured window in ms.
     fn per_second(&self, now_ms: i64) -> (f64, i64) {
         let newest = now_ms.div_euclid(SAMPLE_MS);
         let live = self
@@ -47,7 +46,7 @@ impl Rate {
         (sum * 1000.0 / window_ms as f64, window_ms)
     }
 
-    /// How long to wait until no more than the quota was used; 0: not at all.
+    /// The delay that brings the rate back to `quota`; 0 if the quota is not exceeded.
     pub fn wait_ms(&self, now_ms: i64, quota: f64) -> i64 {
         let (rate, window_ms) = self.per_second(now_ms);
         if rate <= quota {
@@ -57,7 +56,8 @@ impl Rate {
     }
 }
 
-/// The budget of `controller_mutation_rate`, in partitions. It starts full, holds the quota of all samples, and may be overdrawn by one mutation.
+/// The budget of `controller_mutation_rate`, in partitions. It starts full, holds the quota of all samples,
+/// and may be overdrawn by one mutation.
 #[derive(Debug, Clone, Default)]
 pub struct TokenBucket {
     /// Tokens missing from a full bucket at `updated_ms`.
@@ -68,17 +68,17 @@ pub struct TokenBucket {
 /// The result of charging a request's mutations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
-    /// How many mutations, from the first on, may be carried out.
+    /// The number of leading mutations that are admitted.
     pub admitted: usize,
     /// Time until the bucket is no longer overdrawn; 0 if the client need not wait.
     pub throttle_time_ms: i32,
 }
 
 impl TokenBucket {
-    /// Charges mutations of so many partitions each, in order; `quota` is in partitions per second.
+    /// Charges `mutations` in order. Each is a partition count, and `quota` is in partitions per second.
     ///
-    /// A strict quota admits mutations until the bucket is overdrawn, and throttles only if it rejects one. A permissive quota admits all, and throttles if
-    /// they overdraw the bucket.
+    /// A strict quota admits mutations until the bucket is overdrawn, and throttles only if it rejects one. A
+    /// permissive quota admits all, and throttles if they overdraw the bucket.
     pub fn charge(&mut self, now_ms: i64, quota: f64, mutations: &[usize], is_strict: bool) -> Admission {
         let capacity = quota * (SAMPLES as i64 * SAMPLE_MS) as f64 / 1000.0;
         let refilled = quota * (now_ms - self.updated_ms).max(0) as f64 / 1000.0;
@@ -127,7 +127,7 @@ mod tests {
         while now_ms < began_ms + 600_000 {
             rate.record(now_ms, 200.0);
             used += 200.0;
-            // It takes a second to use so much; then the client waits.
+            // The client works for one second and then waits out its throttle time.
             now_ms += 1_000 + rate.wait_ms(now_ms, 100.0);
         }
         let per_second = used * 1000.0 / (now_ms - began_ms) as f64;

@@ -1,4 +1,4 @@
-//! The server's side of a SASL exchange: messages in, messages out, and in the end who it is. Without clock, network or randomness of its own.
+//! The server side of a SCRAM exchange, as a state machine without a clock, I/O or randomness of its own.
 
 use protocol::sasl::SaslError;
 use protocol::sasl::scram::{self, ClientFinal, ClientFirst, Mechanism, ServerKeys};
@@ -6,39 +6,36 @@ use protocol::sasl::scram::{self, ClientFinal, ClientFirst, Mechanism, ServerKey
 use super::credentials::ScramCredential;
 use super::decoy::Decoy;
 
-/// What has come of a client's message.
+/// The result of processing a client's message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The exchange goes on with this message.
+    /// The exchange continues with this challenge.
     Challenge(String),
-    /// The client has proved that it is this user, and is sent this message.
+    /// The client has authenticated.
     Done {
-        /// The user's name.
         user: String,
-        /// The last message.
+        /// The server's final message.
         message: String,
     },
 }
 
-/// Why a client is not let in. The client hears the same whatever it was; this is for the log.
+/// The cause of an authentication failure, for the log. The client gets the same error for every cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// What it sent makes no sense.
+    /// The client's message is malformed.
     #[error(transparent)]
     Malformed(#[from] SaslError),
     /// There is no such user, or the password is wrong.
     #[error("unknown user {user:?} or wrong password")]
     WrongPassword {
-        /// The name that was given.
         user: String,
     },
-    /// The client wants to act as somebody else than it is.
+    /// The authorization id differs from the user name.
     #[error("user {user:?} requested a different authorization id, which is not supported")]
     ActsForAnother {
-        /// The name that was given.
         user: String,
     },
-    /// The nonce of the last message is not that of this exchange.
+    /// The nonce of the final message does not belong to this exchange.
     #[error("the nonce of the final message does not match")]
     OtherExchange,
     /// `c=` does not repeat the GS2 header (RFC 5802, section 5.1).
@@ -46,7 +43,7 @@ pub enum LoginError {
     ChannelBindingMismatch,
 }
 
-/// An exchange by SCRAM.
+/// The server's state of one SCRAM exchange.
 #[derive(Debug)]
 pub struct ScramExchange {
     mechanism: Mechanism,
@@ -59,7 +56,7 @@ struct Begun {
     user: String,
     /// Whether `user` is the id of a delegation token.
     is_token: bool,
-    /// None if there is no such user: then the exchange takes its course all the same, and fails in the end.
+    /// `None` for an unknown user. The exchange then continues normally and fails at the final step.
     keys: Option<ServerKeys>,
     client_first_bare: String,
     server_first: String,
@@ -68,20 +65,18 @@ struct Begun {
     nonce: String,
 }
 
-/// What an exchange needs of its surroundings.
+/// The source of credentials and nonces for an exchange.
 pub trait Surroundings {
-    /// A user's credential.
     fn credential(&self, user: &str, mechanism: Mechanism) -> Option<ScramCredential>;
-    /// The credential of a delegation token that is good.
+    /// The credential of a valid delegation token.
     fn token(&self, id: &str) -> Option<ScramCredential>;
-    /// A random text without commas, different each time.
+    /// A fresh random string without commas.
     fn nonce(&self) -> String;
-    /// What a client is shown in place of a credential that does not exist.
+    /// The salt and iteration count to present for an unknown user.
     fn decoy(&self, user: &str, mechanism: Mechanism) -> Decoy;
 }
 
 impl ScramExchange {
-    /// An exchange that has not begun.
     pub fn new(mechanism: Mechanism) -> ScramExchange {
         ScramExchange { mechanism, begun: None }
     }
@@ -91,15 +86,16 @@ impl ScramExchange {
         self.begun.is_some()
     }
 
-    /// Takes the client's next message.
+    /// Processes the client's next message.
     ///
     /// # Errors
-    /// The client is not let in; the exchange is over.
+    /// Authentication has failed, which ends the exchange.
     pub fn step(&mut self, message: &[u8], surroundings: &impl Surroundings) -> Result<Step, LoginError> {
         match self.begun.take() {
             None => self.begin(message, surroundings).map(Step::Challenge),
             Some(mut begun) => {
-                // The client chooses when to send this message, so the credential may have changed since the first.
+                // The client chooses when to send this message, so the credential may have changed since the
+                // first.
                 let current = match begun.is_token {
                     true => surroundings.token(&begun.user),
                     false => surroundings.credential(&begun.user, self.mechanism),
@@ -144,11 +140,12 @@ impl ScramExchange {
 
 fn finish(mechanism: Mechanism, begun: Begun, message: &[u8]) -> Result<Step, LoginError> {
     let last = ClientFinal::parse(message)?;
-    // Not more is asked: librdkafka before 2.6.1 sends its own part of the nonce twice.
+    // Only the suffix is checked: librdkafka before 2.6.1 sends its own part of the nonce twice.
     if !last.nonce.ends_with(&begun.nonce) {
         return Err(LoginError::OtherExchange);
     }
-    // franz-go leaves the authorization id out here. That changes nothing, as it can only be the user's own name.
+    // franz-go leaves the authorization id out here. That changes nothing, as it can only be the user's own
+    // name.
     let without_authorization_id = format!("{},,", &begun.gs2_header[..1]);
     if ![&begun.gs2_header, &without_authorization_id]
         .iter()
@@ -173,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// Knows alice, whose password is "secret".
+    /// Has one user, alice, whose password is "secret".
     struct Users;
 
     impl Surroundings for Users {
@@ -197,9 +194,9 @@ mod tests {
         let mut client = Client::new(Mechanism::Sha512, user, password, "client");
         let mut exchange = ScramExchange::new(Mechanism::Sha512);
         let Step::Challenge(challenge) = exchange.step(client.first().as_bytes(), &Users)? else {
-            panic!("nobody is let in by one message");
+            panic!("the first message must yield a challenge");
         };
-        let last = client.answer(challenge.as_bytes()).expect("a sound challenge");
+        let last = client.answer(challenge.as_bytes()).expect("a valid challenge");
         match exchange.step(last.as_bytes(), &Users)? {
             Step::Done { user, message } => {
                 assert!(client.is_proof(message.as_bytes()));

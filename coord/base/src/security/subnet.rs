@@ -10,7 +10,8 @@ pub(super) struct Subnet {
 }
 
 impl Subnet {
-    /// Parses `10.0.0.0/8`, `2001:db8::/32`, or a single address. An IPv4 subnet must be written as one, not mapped to IPv6.
+    /// Parses `10.0.0.0/8`, `2001:db8::/32`, or a single address. An IPv4 subnet must be written as one, not
+    /// mapped to IPv6.
     pub fn parse(text: &str) -> Option<Subnet> {
         let bits = |address: IpAddr| if address.is_ipv4() { 32 } else { 128 };
         let Some((address, prefix)) = text.split_once('/') else {

@@ -1,4 +1,4 @@
-//! The life of the cluster and of its brokers.
+//! Cluster creation, and the registration and fencing of brokers.
 
 use coord_base::error::CoordError;
 use coord_base::types::BrokerId;
@@ -11,7 +11,7 @@ use crate::image::{BrokerRegistration, Endpoint, MetadataImage};
 use crate::log_dirs::LogDirs;
 use crate::record::MetadataRecord;
 
-/// A broker introduces itself after its start.
+/// The registration that a broker sends at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterBroker {
     /// `node.id`
@@ -20,17 +20,17 @@ pub struct RegisterBroker {
     pub incarnation_id: Uuid,
     /// `broker.rack`
     pub rack: Option<String>,
-    /// Where clients reach it.
+    /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
-    /// Whether it starts fenced (until it has caught up with the metadata); the only node of a cluster need not.
+    /// Whether the broker stays fenced until it has caught up with the metadata. A single node need not.
     pub fenced: bool,
-    /// Its number of shards; 0 if it does not say.
+    /// The number of shards; 0 if not reported.
     pub shards: usize,
-    /// Its data directories.
     pub log_dirs: LogDirs,
 }
 
-/// Gives a new cluster its id, and every feature its highest level; replies with the id, old or new.
+/// Assigns a new cluster its id and sets every feature to its highest level. Replies with the existing or new
+/// id.
 pub fn create_cluster(
     image: &MetadataImage,
     configured_id: Option<Uuid>,
@@ -49,8 +49,10 @@ pub fn create_cluster(
     Decision { records, reply: cluster_id }
 }
 
-/// Registers a broker; replies with its new epoch, or with the one that it has if this process asks again because it has not heard the answer. An active registration of another incarnation is in the way: it must be fenced first,
-/// unless `takes_over` says that the caller knows the earlier process to be gone (it holds the data directory's lock).
+/// Registers a broker and replies with its new epoch. A retry from the same process gets its existing epoch.
+///
+/// An unfenced registration of another incarnation must be fenced first, unless `takes_over` is set: the
+/// caller holds the data directory's lock, so the previous process has exited.
 pub fn register_broker(
     image: &MetadataImage,
     command: RegisterBroker,
@@ -107,7 +109,7 @@ pub fn set_fencing(
     })
 }
 
-/// Removes a broker for good.
+/// Removes a broker permanently.
 pub fn unregister_broker(image: &MetadataImage, broker_id: BrokerId) -> Result<Decision<()>, CoordError> {
     let broker = image.broker(broker_id).ok_or(CoordError::BrokerIdNotRegistered(broker_id.0))?;
     let broker_epoch = broker.broker_epoch;

@@ -1,4 +1,5 @@
-//! Changing configs of topics, brokers, groups and client metrics (Kafka's `ConfigurationControlManager`, KIP-339, KIP-226).
+//! Changing configs of topics, brokers, groups and client metrics (Kafka's `ConfigurationControlManager`,
+//! KIP-339, KIP-226).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -22,12 +23,12 @@ use crate::record::MetadataRecord;
 
 const SUBSCRIPTION_NAME_BYTES_MAX: usize = 255;
 
-/// What an incremental change does to one config (KIP-339).
+/// An incremental operation on one config (KIP-339).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOp {
     /// Sets the value.
     Set,
-    /// Goes back to the default.
+    /// Reverts to the default.
     Delete,
     /// Adds elements to a list.
     Append,
@@ -36,7 +37,6 @@ pub enum ConfigOp {
 }
 
 impl ConfigOp {
-    /// The operation of this number in requests.
     pub fn from_wire(number: i8) -> Option<Self> {
         match number {
             0 => Some(ConfigOp::Set),
@@ -51,48 +51,45 @@ impl ConfigOp {
 /// One incremental change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigChange {
-    /// The config's name.
     pub name: String,
-    /// What to do.
     pub op: ConfigOp,
-    /// The operand; of no consequence for [`ConfigOp::Delete`], an error elsewhere if it is `None`.
+    /// The operand. [`ConfigOp::Delete`] ignores it, and the other operations require it.
     pub value: Option<String>,
 }
 
-/// How the configs of a resource change.
+/// An incremental or a full update of a resource's configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigEdit {
-    /// Some change, the others stay (IncrementalAlterConfigs).
+    /// Changes only the named configs (IncrementalAlterConfigs).
     Incremental(Vec<ConfigChange>),
-    /// These are all; what is not named goes back to its default (AlterConfigs). No value may be `None`.
+    /// Replaces all configs, so that omitted ones revert to their defaults (AlterConfigs). No value may be
+    /// `None`.
     Replace(Vec<(String, Option<String>)>),
 }
 
 /// A change of one resource's configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterConfigs {
-    /// What kind of resource: anything but a logger.
+    /// Any type except `BrokerLogger`.
     pub resource_type: ConfigResourceType,
-    /// Which.
     pub resource_name: String,
-    /// The change.
     pub edit: ConfigEdit,
 }
 
-/// What a decision has to know of the broker's own settings.
+/// The broker settings that config validation depends on.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConfigRules {
-    /// What tiered topics are checked against.
+    /// The constraints on tiered topics.
     pub tiering: super::TieringRules,
     /// Whether a topic stays tiered if its `remote.storage.enable` is deleted.
     pub tiers_all_topics: bool,
-    /// Configs of brokers that only their files can set.
+    /// The names of static broker configs.
     pub read_only: BTreeSet<&'static str>,
-    /// The broker's settings for groups, which are the limits of a group's own.
+    /// The broker's group settings, which bound per-group overrides.
     pub group: GroupConfig,
 }
 
-/// Changes the configs of resources, each by itself; replies with an outcome for each, in their order.
+/// Alters each resource independently, and replies with the outcomes in request order.
 pub fn alter_configs(
     image: &MetadataImage,
     resources: &[AlterConfigs],
@@ -120,7 +117,7 @@ pub fn alter_configs(
     Decision { records, reply }
 }
 
-/// `subscriptions` counts those that exist and those that the request has added.
+/// `subscriptions` counts the existing client metrics subscriptions plus those that this request has added.
 fn alter_one(
     image: &MetadataImage,
     resource: &AlterConfigs,
@@ -266,7 +263,7 @@ fn definition_of(kind: ConfigResourceType, name: &str) -> Option<&'static Config
     }
 }
 
-/// The configs after the change, not checked yet.
+/// Returns the configs after the edit, without validating them.
 fn edited(
     kind: ConfigResourceType,
     current: &BTreeMap<String, String>,
@@ -308,7 +305,7 @@ fn given<'v>(name: &str, value: Option<&'v str>) -> Result<&'v str, CoordError> 
     value.ok_or_else(|| CoordError::InvalidRequest(format!("Null value not supported for : {name}")))
 }
 
-/// Elements are added to, or taken from, the value that was set, else the built-in default, as in Kafka.
+/// Appends to or subtracts from the configured value, or the built-in default if there is none, as in Kafka.
 fn edit_list_config(
     kind: ConfigResourceType,
     configs: &mut BTreeMap<String, String>,
@@ -360,7 +357,7 @@ fn resource_changes(
     })
 }
 
-/// The records that lead from `current` to `wanted`.
+/// The records that transform `current` into `target`.
 fn changes(
     current: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! What brokers report about the condition of their replicas.
+//! Brokers' reports of damaged, incomplete and repaired replicas.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use super::replication::{ClusterView, check_broker_epoch};
 use crate::partition::ReplicaCondition;
 use crate::record::MetadataRecord;
 
-/// Records the condition of a broker's replicas (ReportReplicas). Partitions that it no longer holds are ignored.
+/// Records the condition of a broker's replicas (ReportReplicas). Partitions that it no longer holds are
+/// ignored.
 pub fn report_replicas(
     view: ClusterView<'_>,
     broker: BrokerId,

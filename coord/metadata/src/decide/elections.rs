@@ -1,4 +1,4 @@
-//! Elections of leaders that an administrator asks for (KIP-460).
+//! Leader elections requested by an administrator (KIP-460).
 
 use std::collections::HashSet;
 
@@ -9,17 +9,15 @@ use storage::TopicIdPartition;
 use super::{ClusterView, Decision, elect_replica_leader};
 use crate::image::{MetadataImage, TopicImage};
 
-/// Who shall be elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first of the replicas.
+    /// Elects the first replica.
     Preferred,
-    /// Anybody, at the price of data.
+    /// Elects any live replica, at the risk of data loss.
     Unclean,
 }
 
 impl ElectionType {
-    /// The type of this number in requests.
     pub fn from_wire(number: i8) -> Option<Self> {
         match number {
             0 => Some(ElectionType::Preferred),
@@ -29,7 +27,7 @@ impl ElectionType {
     }
 }
 
-/// Elects leaders for partitions, by the names of their topics; an outcome for each, in their order.
+/// Elects leaders for partitions given by topic name, and replies with the outcomes in request order.
 pub fn elect_leaders(
     view: ClusterView<'_>,
     partitions: &[(String, PartitionId)],
@@ -39,7 +37,7 @@ pub fn elect_leaders(
     let mut elected = HashSet::new();
     let mut elect = |topic: &str, partition: PartitionId| {
         match elect_leader(view.image, topic, partition, election) {
-            // It depends on who else could lead.
+            // An election is needed, and its outcome depends on the candidates.
             Err(CoordError::PreferredLeaderNotAvailable | CoordError::EligibleLeadersNotAvailable) => {}
             settled => return settled,
         }
@@ -55,7 +53,7 @@ pub fn elect_leaders(
     Decision { records, reply }
 }
 
-/// Why no leader is elected for a partition of a topic, by name, as far as its own replica can tell.
+/// Returns the error that the partition gets if no leader is elected. Never returns `Ok`.
 fn elect_leader(
     image: &MetadataImage,
     topic: &str,

@@ -1,4 +1,4 @@
-//! Levels of features that hold for the whole cluster (KIP-584, KIP-1022).
+//! Cluster-wide feature levels (KIP-584, KIP-1022).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,10 +11,9 @@ use super::Decision;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
-/// A feature that this broker knows, with the levels that it can work at.
+/// A feature and the range of levels that this broker supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SupportedFeature {
-    /// Its name.
     pub name: &'static str,
     /// The lowest level; 0 is "off".
     pub min_level: i16,
@@ -35,7 +34,8 @@ impl SupportedFeature {
     }
 }
 
-/// From 1 on the metadata may have users, access control lists and quotas, and from 2 on ACLs for subnets. Kafka has no such feature; its clients take any name.
+/// Level 1 allows users, ACLs and quotas in the metadata, and level 2 ACLs for subnets. Kafka has no such
+/// feature, but its clients accept any name.
 pub const SECURITY_VERSION: &str = "security.version";
 
 /// The cluster's [`FormatVersion`]. Kafka has no such feature.
@@ -68,21 +68,19 @@ pub fn requires_format_2(subject: &str) -> String {
     )
 }
 
-/// What may happen to a level.
+/// The direction in which an update may change a level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// It may rise.
     Upgrade,
-    /// It may sink, if nothing is lost by that.
+    /// A downgrade that loses no metadata.
     SafeDowngrade,
-    /// It may sink.
+    /// A downgrade that may lose metadata.
     UnsafeDowngrade,
-    /// Of this number nobody knows what it means.
+    /// An unrecognized type id.
     Unknown(i8),
 }
 
 impl UpgradeType {
-    /// The type of this number in requests.
     pub fn from_wire(number: i8) -> Self {
         match number {
             1 => UpgradeType::Upgrade,
@@ -93,21 +91,18 @@ impl UpgradeType {
     }
 }
 
-/// The level that a feature shall have.
+/// A request to set a feature's level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureUpdate {
-    /// Its name.
     pub name: String,
-    /// The new level.
     pub level: i16,
-    /// What may happen.
     pub upgrade_type: UpgradeType,
 }
 
-/// Changes the levels of features: all that are named, or none.
+/// Updates feature levels atomically: all of them or none.
 ///
 /// # Errors
-/// INVALID_UPDATE_VERSION of the first feature that cannot have its level.
+/// INVALID_UPDATE_VERSION for the first invalid update.
 pub fn update_features(
     image: &MetadataImage,
     updates: &[FeatureUpdate],

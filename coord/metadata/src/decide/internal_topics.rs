@@ -1,7 +1,7 @@
 //! Grows the internal topics with the cluster.
 //!
-//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in format version 1 a replica that is being added
-//! counts toward the effective `min.insync.replicas`.
+//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in
+//! format version 1 a replica that is being added counts toward the effective `min.insync.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,17 @@ use super::{ClusterView, Decision};
 use crate::image::TopicImage;
 use crate::record::MetadataRecord;
 
-/// What an internal topic has in a cluster with enough brokers.
+/// The target replication of an internal topic, given enough brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// The topic's name.
     pub name: &'static str,
-    /// Its replication factor.
     pub replication_factor: usize,
-    /// Its `min.insync.replicas`; `None` if it uses the cluster's default.
+    /// `None` if the topic uses the cluster's default.
     pub min_insync_replicas: Option<usize>,
 }
 
-/// Starts the next reassignments for internal topics that have too few replicas. Replies with the names of these topics.
+/// Starts the next reassignments for internal topics that have too few replicas. Replies with the names of
+/// these topics.
 pub fn grow_internal_topics(
     view: ClusterView<'_>,
     wanted: &[InternalTopic],

@@ -1,4 +1,5 @@
-//! Decisions about the directories of replicas: new replicas, failed and replaced disks, and moves within a broker.
+//! Decisions about the directories of replicas: new replicas, failed and replaced disks, and moves within a
+//! broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use crate::image::{BrokerRegistration, MetadataImage};
 use crate::log_dirs::ReplicaDirectory;
 use crate::record::MetadataRecord;
 
-/// Chooses for each new replica the online directory with the fewest replicas per shard, and a cordoned one only if there is no other.
+/// Chooses for each new replica the online directory with the fewest replicas per shard, and a cordoned one
+/// only if there is no other.
 #[derive(Default)]
 struct DirectoryChooser {
     /// Replicas by the position of their directory. Counted on first use.
@@ -63,10 +65,12 @@ pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord
     }
 }
 
-/// Brings a broker's replicas in line with the registration that it has just made. Must precede its first heartbeat.
+/// Reconciles a broker's replicas with the directories of its new registration. Must precede its first
+/// heartbeat.
 ///
-/// A replica in an offline directory leaves the ISR like one on a fenced broker, and may lead again if the directory returns. A replica in a lost
-/// directory starts empty in another one. A move that the broker's last process has left unfinished is cancelled.
+/// A replica in an offline directory leaves the ISR like one on a fenced broker, and may lead again if the
+/// directory returns. A replica in a lost directory starts empty in another one. A move that the broker's
+/// last process has left unfinished is cancelled.
 pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<()> {
     let Some(registration) = view.image.broker(broker) else { return Decision::unchanged(()) };
     let (dirs, chooser) = (&registration.log_dirs, RefCell::new(DirectoryChooser::default()));
@@ -75,7 +79,8 @@ pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<(
         if dirs.is_lost(directory) {
             let mut next =
                 state.without_data_of(broker, rules).unwrap_or_else(|| state.under_other_rules(rules));
-            // An unclean election would prefer it for what it once had. It is known to be empty, so any other replica is better.
+            // An unclean election would prefer this replica as last known eligible. It is empty, so any other
+            // replica is better.
             if next.last_known_eligible_leader_replicas.contains(&broker) {
                 let others =
                     |ids: &[BrokerId]| ids.iter().copied().filter(|id| *id != broker).collect::<Box<_>>();
@@ -98,9 +103,11 @@ pub fn settle_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<(
     Decision { records, reply: () }
 }
 
-/// One of the two steps of a move (SetReplicaDirectory): suspends a replica where it is, or resumes it in a directory that has all its data.
+/// One of the two steps of a move (SetReplicaDirectory): suspends a replica where it is, or resumes it in a
+/// directory that has all its data.
 ///
-/// It is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a copy that is outdated by now.
+/// It is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a copy that is
+/// outdated by now.
 pub fn set_replica_directory(
     view: ClusterView<'_>,
     broker_epoch: i64,

@@ -1,7 +1,8 @@
 //! Decisions: pure functions from an image and a command to records and a reply.
 //!
-//! A decision changes nothing. The controller appends its records to the metadata log, replays them once they are durable, and only
-//! then gives the reply. The records of one decision are one entry of the log: all or nothing.
+//! A decision changes nothing. The controller appends its records to the metadata log, replays them once they
+//! are committed, and only then sends the reply. The records of one decision form one log entry, so they
+//! apply atomically.
 
 mod brokers;
 mod configs;
@@ -63,14 +64,15 @@ use uuid::Uuid;
 
 use super::record::MetadataRecord;
 
-/// What a decision may use besides the image and the command.
+/// The inputs of a decision besides the image and the command.
 pub struct DecideContext<'a> {
     /// Uniformly distributed bits: the operating system's in a broker, a seeded generator's in a simulation.
     pub random: &'a mut dyn FnMut() -> u64,
 }
 
 impl DecideContext<'_> {
-    /// A new random id whose text form is never nil and never starts with a dash (command lines take that for an option), as Kafka's.
+    /// Generates a random id. As in Kafka, it is never nil, and its text form never starts with a dash, which
+    /// command lines would parse as an option.
     pub fn new_id(&mut self) -> Uuid {
         loop {
             let bits = u128::from((self.random)()) << 64 | u128::from((self.random)());
@@ -83,12 +85,12 @@ impl DecideContext<'_> {
     }
 }
 
-/// Records to make durable, and the reply to give after that.
+/// The records to commit, and the reply to send afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision<R> {
     /// The change; empty if nothing changes.
     pub records: Vec<MetadataRecord>,
-    /// What the caller hears once the records are durable and replayed.
+    /// The reply, which is sent once the records are committed and replayed.
     pub reply: R,
 }
 

@@ -1,4 +1,4 @@
-//! Where nodes keep their data: by that a voter that has lost its disk is told from the one that it was (KIP-853).
+//! The data directory id of each node, which reveals a voter that has lost its disk (KIP-853).
 
 use coord_base::error::CoordError;
 use coord_base::types::BrokerId;
@@ -8,8 +8,8 @@ use super::Decision;
 use crate::image::{MetadataImage, NodeDirectory};
 use crate::record::MetadataRecord;
 
-/// Notes where a node keeps its data; replies whether that is another directory than before. A voter may not change it: others count on what it has acknowledged
-/// and promised, and whoever comes with another directory knows nothing of that.
+/// Records a node's data directory and address, and replies whether the directory has changed. A voter may
+/// not change it: the quorum relies on its votes and acknowledgements, which a new directory lacks.
 pub fn note_directory(
     image: &MetadataImage,
     node: NodeDirectory,
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn a_voter_keeps_its_directory_and_others_may_come_with_a_new_one() {
         let mut image = MetadataImage::new();
-        assert_eq!(note(&mut image, 7, 1, true), Some((false, 1)), "the first one counts");
+        assert_eq!(note(&mut image, 7, 1, true), Some((false, 1)), "the first directory is recorded");
         assert_eq!(note(&mut image, 7, 1, true), Some((false, 0)));
-        assert_eq!(note(&mut image, 7, 2, true), Some((false, 1)), "it may move");
+        assert_eq!(note(&mut image, 7, 2, true), Some((false, 1)), "the address may change");
         assert_eq!(note(&mut image, 8, 2, true), None);
         assert_eq!(image.node(BrokerId(1)), Some(&node(7, 2)));
         assert_eq!(note(&mut image, 8, 2, false), Some((true, 1)));

@@ -1,4 +1,4 @@
-//! New partitions, of new topics and of old ones.
+//! The creation of partitions, for new and existing topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::placement;
 use crate::record::MetadataRecord;
 use crate::slots::SlotAssigner;
 
-/// Partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
+/// The maximum number of partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
-/// Partitions that a cluster may have for each registered broker. Every node keeps all of them in memory.
+/// The cluster's partition limit per registered broker. Every node keeps all partitions in memory.
 const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
 /// Linux's limit, which the longest topic name reaches at 100,000 partitions.
 const FILE_NAME_BYTES_MAX: usize = 255;
@@ -25,9 +25,8 @@ const FILE_NAME_BYTES_MAX: usize = 255;
 /// Partitions to add to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatePartitions {
-    /// The topic's name.
     pub topic: String,
-    /// The number of partitions that the topic shall have in the end.
+    /// The new total partition count.
     pub count: i32,
     /// Brokers of each new partition; `None` lets the controller choose.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
@@ -36,8 +35,8 @@ pub struct CreatePartitions {
 /// An outcome for each distinct topic of a request.
 pub type CreatePartitionsReply = Vec<(String, Result<(), CoordError>)>;
 
-/// Adds partitions to topics, to each by itself; replies with an outcome for each *distinct* name in the order in which the names first appear.
-/// A name that appears twice fails once.
+/// Adds partitions to each topic independently. Replies with an outcome for each *distinct* name, in order of
+/// first appearance. A duplicate name fails once.
 pub fn create_partitions(
     image: &MetadataImage,
     commands: &[CreatePartitions],
@@ -122,7 +121,7 @@ fn add_partitions(
     Ok(Some(MetadataRecord::Partitions { topic_id: topic.id, first_partition, partitions }))
 }
 
-/// Adds `more` to the partitions that a request has `added` so far, if the cluster has room for them.
+/// Adds `count` to the partitions that a request has `added` so far, unless that exceeds the cluster's limit.
 pub(super) fn count_added(image: &MetadataImage, added: &mut usize, more: usize) -> Result<(), CoordError> {
     let current = image.partition_count() + *added;
     if current + more > MAX_PARTITIONS_PER_BROKER * image.brokers().len().max(1) {
@@ -134,7 +133,7 @@ pub(super) fn count_added(image: &MetadataImage, added: &mut usize, more: usize)
     Ok(())
 }
 
-/// Refuses a request that asks for too many partitions.
+/// Rejects a request that creates too many partitions.
 pub(super) fn check_count(partitions: usize) -> Result<(), CoordError> {
     if partitions > MAX_PARTITIONS_PER_REQUEST {
         let text = "Excessively large number of partitions per request.";
@@ -143,7 +142,7 @@ pub(super) fn check_count(partitions: usize) -> Result<(), CoordError> {
     Ok(())
 }
 
-/// Checks the brokers that a client wants for one partition.
+/// Validates the manual replica assignment of one partition.
 pub(super) fn check_manual_assignment(
     image: &MetadataImage,
     brokers: &[BrokerId],
@@ -189,7 +188,7 @@ pub(super) fn check_not_cordoned<'a>(
     }
 }
 
-/// The first states of partitions with these replicas; `first_index` is the index of the first of them.
+/// The initial states of partitions with these replicas, numbered from `first_index`.
 pub(super) fn new_partitions(
     image: &MetadataImage,
     placed: Vec<Box<[BrokerId]>>,
@@ -198,8 +197,8 @@ pub(super) fn new_partitions(
     (first_index..).zip(placed).map(|(index, replicas)| new_partition(image, replicas, index)).collect()
 }
 
-/// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders. Without the brokers'
-/// defaults `min.insync.replicas` can only be underestimated, which is safe.
+/// A new partition with too few in-sync replicas commits nothing, so its other replicas are eligible leaders.
+/// Without the brokers' defaults `min.insync.replicas` can only be underestimated, which is safe.
 pub(super) fn with_eligible_leaders(
     mut partitions: Vec<PartitionImage>,
     configs: &BTreeMap<String, String>,
@@ -212,7 +211,8 @@ pub(super) fn with_eligible_leaders(
     partitions.into_iter().map(Arc::new).collect()
 }
 
-/// The first state of a partition: every active replica is in sync (all are empty), the first of them leads.
+/// The initial state of a partition. All active replicas are in sync, since all are empty, and the first of
+/// them leads.
 pub(super) fn new_partition(
     image: &MetadataImage,
     replicas: Box<[BrokerId]>,

@@ -1,4 +1,4 @@
-//! Producer ids, handed to brokers in blocks so that a new producer costs no change of the metadata.
+//! Producer ids are allocated to brokers in blocks, so that a new producer needs no metadata change.
 
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, ProducerId};
@@ -10,16 +10,14 @@ use crate::record::MetadataRecord;
 /// Ids in a block, as in Kafka.
 pub const PRODUCER_ID_BLOCK_SIZE: i64 = 1000;
 
-/// Ids that their owner may hand out, each once.
+/// A range of ids that one broker may assign, each once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The first id.
     pub first: ProducerId,
-    /// The number of ids.
     pub count: i64,
 }
 
-/// The next block of producer ids for a broker.
+/// Allocates the next block of producer ids to a broker.
 pub fn allocate_producer_ids(
     image: &MetadataImage,
     broker_id: BrokerId,

@@ -1,4 +1,4 @@
-//! Moving partitions to other brokers (KIP-455).
+//! Partition reassignments (KIP-455).
 
 use std::collections::HashSet;
 
@@ -10,16 +10,17 @@ use super::partitions::check_manual_assignment;
 use super::{ClusterView, Decision, reassign_partition};
 use crate::image::MetadataImage;
 
-/// Where a partition shall go.
+/// The requested reassignment of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reassignment {
-    /// To these brokers.
+    /// Moves the partition to these brokers.
     To(Vec<BrokerId>),
-    /// Back to where it was before the reassignment that is under way.
+    /// Cancels the reassignment in progress and reverts to the original replicas.
     Cancel,
 }
 
-/// Starts, changes or calls off reassignments, by the names of their topics; an outcome for each, in their order.
+/// Starts, changes or cancels the reassignments of partitions given by topic name. Replies with the outcomes
+/// in request order.
 pub fn reassign_partitions(
     view: ClusterView<'_>,
     reassignments: &[(String, PartitionId, Reassignment)],
@@ -54,8 +55,8 @@ fn find(image: &MetadataImage, topic: &str, partition: PartitionId) -> Result<To
     }
 }
 
-/// Says whether a reassignment is carried out where no replica can move: only to where it is. What is asked for is checked all the same, so that a tool hears
-/// what is wrong with it.
+/// Validates a reassignment on a standalone node, which accepts only the current assignment. The other checks
+/// still run, so that tools get a specific error.
 pub fn check_reassignment(
     image: &MetadataImage,
     topic: &str,

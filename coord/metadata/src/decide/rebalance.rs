@@ -1,5 +1,5 @@
-//! Reassignments that the controller starts by itself: the moves of a [balancing plan](crate::balance), and replacements for
-//! the replicas of dead brokers. Both keep the number of ongoing reassignments within a limit.
+//! Automatic reassignments: the moves of a [balancing plan](crate::balance), and replacements for the
+//! replicas of dead brokers. Both keep the number of ongoing reassignments within a limit.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,18 +13,18 @@ use crate::{MetadataImage, PartitionImage};
 /// One step of a plan.
 #[derive(Debug, Clone)]
 pub struct Move {
-    /// Where the partition was when the plan was made.
+    /// The partition's placement when the plan was made.
     pub from: Placed,
     /// Its new replicas.
     pub to: Vec<i32>,
 }
 
-/// The unfenced brokers.
+/// The racks of the unfenced brokers.
 pub fn racks(image: &MetadataImage) -> Racks {
     image.brokers().filter(|broker| !broker.fenced).map(|broker| (broker.id.0, broker.rack.clone())).collect()
 }
 
-/// Where all partitions are, or are being moved to. Sizes are zero.
+/// The target placement of all partitions, with zero sizes.
 pub fn placement(image: &MetadataImage) -> Vec<Placed> {
     let placed = image.topics().flat_map(|topic| {
         topic.indexed_partitions().map(|(index, state)| Placed {
@@ -42,7 +42,8 @@ pub fn is_settled(image: &MetadataImage) -> bool {
     ongoing(image) == 0
 }
 
-/// Starts the next of the `planned` moves. Those of partitions that have changed since the plan was made are dropped.
+/// Starts the next of the `planned` moves. Those of partitions that have changed since the plan was made are
+/// dropped.
 pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_max: usize) -> Decision<()> {
     let mut records = Vec::new();
     let room = moves_max.saturating_sub(ongoing(view.image));
@@ -59,7 +60,7 @@ pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_ma
     Decision { records, reply: () }
 }
 
-/// Calls off the reassignments that add a replica on a broker whose disk is `full`, or that has been unregistered.
+/// Cancels the reassignments that add a replica on a broker that is `full` or has been unregistered.
 pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
     let mut records = Vec::new();
     for topic in view.image.topics() {
@@ -74,7 +75,8 @@ pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decisio
     Decision { reply: records.len(), records }
 }
 
-/// Moves replicas from `dead` brokers to others that have `space` for their `size`. Replies with the number of partitions.
+/// Moves replicas from `dead` brokers to brokers whose `budget` fits their `size`. Replies with the number of
+/// partitions.
 pub fn replace_replicas(
     view: ClusterView<'_>,
     dead: &BTreeSet<BrokerId>,
@@ -117,7 +119,7 @@ pub fn replace_replicas(
     Decision { reply: records.len(), records }
 }
 
-/// `None` if it is refused, for example because all replicas are damaged.
+/// `None` if the reassignment is rejected, for example because all replicas are damaged.
 fn reassign(view: ClusterView<'_>, id: TopicIdPartition, to: &[i32]) -> Option<Decision<()>> {
     reassign_partition(view, id, &Reassignment::To(to.iter().copied().map(BrokerId).collect()), true).ok()
 }
@@ -126,7 +128,8 @@ fn target(state: &PartitionImage) -> Vec<i32> {
     state.target_replicas().iter().map(|id| id.0).collect()
 }
 
-/// Reassignments that only wait for a fenced broker or a leader copy nothing, and do not count.
+/// Counts the reassignments that are copying data. Those that only wait for a fenced broker or a leader do
+/// not count.
 fn ongoing(image: &MetadataImage) -> usize {
     let is_copying = |state: &&PartitionImage| {
         state.is_reassigning()

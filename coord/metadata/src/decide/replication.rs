@@ -1,6 +1,7 @@
-//! Decisions about replicated partitions: brokers that come, go and fall silent, what leaders propose, elections, reassignments.
+//! Decisions about replicated partitions: broker registration and fencing, ISR changes, elections and
+//! reassignments.
 //!
-//! Each takes the whole image and returns the records of all partitions that the change touches; the rules of one partition are those of
+//! Each takes the whole image and returns records for all affected partitions. The per-partition rules are in
 //! [`crate::partition`].
 
 use std::collections::BTreeMap;
@@ -21,18 +22,17 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::partition::{InSyncProposal, PartitionImage, PartitionRules};
 use crate::record::MetadataRecord;
 
-/// The metadata, and the operator's defaults of topic configs, which all controllers must have in common.
+/// The metadata image and the broker-level topic defaults, which must be the same on all controllers.
 #[derive(Debug, Clone, Copy)]
 pub struct ClusterView<'a> {
-    /// What is known.
     pub image: &'a MetadataImage,
-    /// `min.insync.replicas` and `unclean.leader.election.enable` of topics that do not say.
+    /// The defaults of `min.insync.replicas` and `unclean.leader.election.enable`.
     pub defaults: &'a TopicDefaults,
-    /// For the tests of the tests; [`Planted::default`] everywhere else.
+    /// A planted bug, used to verify that tests detect it. [`Planted::default`] in production.
     pub planted: Planted,
 }
 
-/// How a broker is to be seen before the records that say so are replayed.
+/// A broker status that the current decision establishes, but that the image does not reflect yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seen {
     broker: BrokerId,
@@ -40,7 +40,7 @@ pub(super) struct Seen {
 }
 
 impl ClusterView<'_> {
-    /// Runs the rules of a partition of `topic`; `seen` is ahead of the image.
+    /// Calls `run` with the partition rules of `topic`. `pending` overrides a broker's status in the image.
     pub(super) fn rules<R>(
         &self,
         topic: &TopicImage,
@@ -63,7 +63,7 @@ impl ClusterView<'_> {
         run(&rules, config)
     }
 
-    /// A record for each partition that `change` changes.
+    /// Returns a record for each partition for which `change` returns a new state.
     pub(super) fn changes(
         &self,
         seen: Option<Seen>,
@@ -96,8 +96,9 @@ impl ClusterView<'_> {
     }
 }
 
-/// Registers a broker of a cluster: fenced until it has caught up with the metadata, and in sync nowhere until it has caught up with its leaders. `is_intact` says
-/// that its disks have everything that it acknowledged before; otherwise nobody counts on it as an eligible leader either.
+/// Registers a broker of a cluster. It is fenced until it has caught up with the metadata, and is in no ISR
+/// until it has caught up with the leaders. `is_intact` means that its disks hold everything that it
+/// acknowledged; otherwise it also stops being an eligible leader.
 pub fn register_replica_broker(
     view: ClusterView<'_>,
     command: RegisterBroker,
@@ -117,33 +118,31 @@ pub fn register_replica_broker(
     Ok(decision)
 }
 
-/// What a broker says at regular intervals (BrokerHeartbeat).
+/// A broker's periodic heartbeat (BrokerHeartbeat).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerHeartbeat {
-    /// Which broker.
     pub broker: BrokerId,
-    /// Its registration.
     pub broker_epoch: i64,
-    /// The metadata offset of the last record that it has replayed.
+    /// The offset of the last metadata record that the broker has replayed.
     pub metadata_offset: i64,
-    /// It wants to be fenced, or to stay so.
+    /// The broker requests to be or to stay fenced.
     pub wants_fence: bool,
-    /// It wants to stop: its leaders shall move first.
+    /// The broker requests a controlled shutdown, which moves its leaderships first.
     pub wants_shutdown: bool,
 }
 
-/// What a broker is told (BrokerHeartbeat).
+/// The controller's reply to a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerHeartbeatReply {
-    /// Whether it has replayed its own registration.
+    /// Whether the broker has replayed its own registration.
     pub is_caught_up: bool,
-    /// Whether it is fenced now.
     pub is_fenced: bool,
-    /// Whether nothing keeps it from stopping.
+    /// Whether the broker may proceed with its shutdown.
     pub may_stop: bool,
 }
 
-/// Carries out what a heartbeat asks for: a broker that has caught up takes part, one that wants to stop is relieved of everything that others can lead.
+/// Handles a heartbeat. Unfences a broker that has caught up, and fences one that requests it or is shutting
+/// down.
 pub fn broker_heartbeat(
     view: ClusterView<'_>,
     heartbeat: &BrokerHeartbeat,
@@ -160,7 +159,7 @@ pub fn broker_heartbeat(
     Ok(Decision { records, reply })
 }
 
-/// Takes a broker out of everything, because it is silent or about to stop.
+/// Fences a broker that has timed out or is shutting down, and removes it from all leaderships and ISRs.
 pub fn fence_broker(
     view: ClusterView<'_>,
     broker: BrokerId,
@@ -174,7 +173,7 @@ pub fn fence_broker(
     Ok(decision)
 }
 
-/// Lets a broker take part, and lead what has no leader.
+/// Unfences a broker, and runs elections for its partitions that have no leader or a damaged one.
 pub fn unfence_broker(
     view: ClusterView<'_>,
     broker: BrokerId,
@@ -194,14 +193,14 @@ pub fn unfence_broker(
     Ok(decision)
 }
 
-/// Elects leaders by the topics' configs for all partitions that have none.
+/// Elects leaders for all partitions that have none or a damaged one, uncleanly where the topic allows it.
 pub fn elect_missing_leaders(view: ClusterView<'_>) -> Decision<()> {
     let records =
         view.changes(None, |state, rules, config| state.elected(rules, config.allows_unclean_election));
     Decision { records, reply: () }
 }
 
-/// What the leaders on a broker propose (AlterPartition); an outcome for each partition, in their order.
+/// Applies the ISR proposals of one broker (AlterPartition). Replies with the outcomes in request order.
 pub fn alter_partitions(
     view: ClusterView<'_>,
     broker_epoch: i64,
@@ -209,7 +208,8 @@ pub fn alter_partitions(
 ) -> Result<Decision<Vec<Result<PartitionImage, CoordError>>>, CoordError> {
     let mut records = Vec::new();
     let mut reply = Vec::with_capacity(proposals.len());
-    // What this request has changed already: a partition that is named twice meets its new epoch.
+    // The states that this request has already changed, so that a repeated partition is checked against its
+    // new epoch.
     let mut changed: BTreeMap<TopicIdPartition, PartitionImage> = BTreeMap::new();
     for (id, proposal) in proposals {
         check_broker_epoch(view.image, proposal.sender, broker_epoch)?;
@@ -240,7 +240,7 @@ pub(super) fn check_broker_epoch(
     if expected == got { Ok(()) } else { Err(CoordError::StaleBrokerEpoch { expected, got }) }
 }
 
-/// Elects a leader because an administrator asks for it (ElectLeaders, KIP-460).
+/// Elects a leader at an administrator's request (ElectLeaders, KIP-460).
 pub fn elect_replica_leader(
     view: ClusterView<'_>,
     id: TopicIdPartition,
@@ -260,14 +260,15 @@ pub fn elect_replica_leader(
     Ok(one_change(id, next))
 }
 
-/// Replicas whose disks are full lead nothing any more that others can lead without loss; the rest stays with them, so that it can be read at least. Answers how many partitions
-/// have another leader.
+/// Moves leadership from replicas on full disks to other ISR members. A partition without such a member keeps
+/// its leader, so that it stays readable. Replies with the number of leader changes.
 pub fn relieve_full_brokers(view: ClusterView<'_>, full: &FullDisks) -> Decision<usize> {
     let records = view.changes(None, |state, rules, _| state.led_elsewhere(full, rules));
     Decision { reply: records.len(), records }
 }
 
-/// Gives leadership back to preferred leaders that can lead again and whose disks are not `full`, at most `limit` at once (`auto.leader.rebalance.enable`). Answers how many.
+/// Returns up to `limit` partitions to their preferred leaders, unless those are on `full` disks
+/// (`auto.leader.rebalance.enable`). Replies with the number of leader changes.
 pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) -> Decision<usize> {
     let mut records = view.changes(None, |state, rules, _| {
         state.with_preferred_leader(rules).filter(|next| !full.holds(next, next.leader))
@@ -276,8 +277,9 @@ pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) ->
     Decision { reply: records.len(), records }
 }
 
-/// Changes configs as [`alter_configs`] does. Where that changes how many in-sync replicas a partition needs, its state changes with it: leaders hear of the new
-/// number in the partition epoch in which it holds (KAFKA-16540), and eligible leader replicas go before a leader may commit without them.
+/// Like [`alter_configs`], but also raises the epoch of each partition whose effective `min.insync.replicas`
+/// changes with a topic config. Leaders thus get the new value with the partition epoch to which it applies
+/// (KAFKA-16540), and eligible leader replicas are cleared before a leader may commit without them.
 pub fn alter_replica_configs(
     view: ClusterView<'_>,
     resources: &[AlterConfigs],
@@ -319,7 +321,7 @@ pub fn alter_replica_configs(
     decision
 }
 
-/// Starts, changes or calls off the reassignment of a partition (AlterPartitionReassignments, KIP-455).
+/// Starts, changes or cancels the reassignment of a partition (AlterPartitionReassignments, KIP-455).
 pub fn reassign_partition(
     view: ClusterView<'_>,
     id: TopicIdPartition,
@@ -369,7 +371,7 @@ pub(super) fn one_change(id: TopicIdPartition, state: PartitionImage) -> Decisio
     Decision { records, reply: () }
 }
 
-/// The partitions whose reassignment is under way (ListPartitionReassignments).
+/// The partitions with a reassignment in progress (ListPartitionReassignments).
 pub fn reassignments(
     image: &MetadataImage,
 ) -> impl Iterator<Item = (&TopicImage, PartitionId, &PartitionImage)> {

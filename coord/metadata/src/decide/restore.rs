@@ -14,12 +14,14 @@ use super::{DecideContext, Decision};
 use crate::slots::SlotAssigner;
 use crate::{Backup, MetadataImage, MetadataRecord, PartitionImage, Restoring, TopicImage, placement};
 
-/// How far a restore or a quorum recovery raises leader and partition epochs, to pass all that were lost.
+/// The amount by which a restore or a quorum recovery raises leader and partition epochs, to exceed all lost
+/// ones.
 pub const EPOCH_JUMP: i32 = 1 << 16;
 /// The same for producer ids and metadata offsets, from which broker epochs are taken.
 pub const ID_JUMP: i64 = 1 << 32;
 
-/// Clients that wait for the restore create these. The caller checks that the znode tree is empty.
+/// Topics that clients create while they wait for the restore, which replaces them. The caller checks that
+/// the znode tree is empty.
 const REPLACED_TOPICS: [&str; 3] =
     [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, coord_base::names::ZNODES_TOPIC];
 
@@ -27,7 +29,7 @@ pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordErro
     image.restoring().map_or(Ok(()), |_| Err(CoordError::Restoring))
 }
 
-/// Whether the cluster is empty and ready.
+/// Checks that the cluster is empty and ready for a restore.
 pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     check_not_restoring(image)?;
     let is_in_the_way = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
@@ -53,8 +55,9 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
 
 /// Begins to restore `point` of the backup with this id, which `owner` has claimed.
 ///
-/// The cluster's users are deleted: they come from `bootstrap_users_file`, which may have users and passwords that the saved cluster had revoked. Only
-/// `requester` stays, so that the restore cannot lock out its operator.
+/// The cluster's users are deleted: they come from `bootstrap_users_file`, which may have users and passwords
+/// that the saved cluster had revoked. Only `requester` stays, so that the restore cannot lock out its
+/// operator.
 pub fn begin_restore(
     image: &MetadataImage,
     (id, owner): (u64, u64),
@@ -92,8 +95,8 @@ pub fn begin_restore(
     Ok(Decision { records, reply: () })
 }
 
-/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its features and the passwords that
-/// [`begin_restore`] has left.
+/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its
+/// features and the passwords that [`begin_restore`] has left.
 pub fn restore_metadata(
     image: &MetadataImage,
     saved: Vec<MetadataRecord>,

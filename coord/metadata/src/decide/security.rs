@@ -1,4 +1,5 @@
-//! Changing access control lists, users and quotas (Kafka's `AclControlManager`, `ScramControlManager`, `ClientQuotaControlManager`).
+//! Changing access control lists, users and quotas (Kafka's `AclControlManager`, `ScramControlManager`,
+//! `ClientQuotaControlManager`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use super::features::SECURITY_VERSION;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
-/// What has to come first in the log, if anything: nodes of earlier versions cannot read records about security. A node by itself has nobody to wait for.
+/// The record that enables `security.version`, if it is off. Older releases cannot read security records, so
+/// only a single node enables it automatically.
 fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
     if image.features().get(SECURITY_VERSION).is_some_and(|level| *level > 0) {
         return Ok(Vec::new());
@@ -26,7 +28,7 @@ fn opening(image: &MetadataImage) -> Result<Vec<MetadataRecord>, CoordError> {
     Ok(vec![MetadataRecord::FeatureLevel { feature: SECURITY_VERSION.to_owned(), level: 1 }])
 }
 
-/// The records with what has to come first, if there are any.
+/// Prepends the record that enables `security.version`, if needed and if `records` is not empty.
 pub(super) fn opened(
     image: &MetadataImage,
     records: Vec<MetadataRecord>,
@@ -39,10 +41,10 @@ pub(super) fn opened(
     Ok(all)
 }
 
-/// Adds entries to access control lists; an outcome for each, in their order. One that is there already is a success.
+/// Creates ACL entries, and replies with the outcomes in request order. Creating an existing entry succeeds.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+/// UNSUPPORTED_VERSION if some nodes may be unable to read the records.
 pub fn create_acls(
     image: &MetadataImage,
     entries: Vec<Result<AclBinding, CoordError>>,
@@ -67,7 +69,8 @@ pub fn create_acls(
     Ok(Decision { records: opened(image, records)?, reply })
 }
 
-/// Removes the entries that the filters find; those of each filter, in their order. An entry that two filters find is in both answers.
+/// Deletes the entries that match the filters, and replies with the matches of each filter. An entry that
+/// matches two filters is listed under both.
 pub fn delete_acls(image: &MetadataImage, filters: &[AclFilter]) -> Decision<Vec<Vec<AclBinding>>> {
     let acls = &image.security().acls;
     let found: Vec<Vec<AclBinding>> =
@@ -82,22 +85,21 @@ pub fn delete_acls(image: &MetadataImage, filters: &[AclFilter]) -> Decision<Vec
 /// A change of one user's password for one mechanism.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterCredential {
-    /// The user's name.
     pub user: String,
-    /// Kafka's number of the mechanism.
+    /// Kafka's id of the mechanism.
     pub mechanism: i8,
-    /// The new credential; none removes the present one.
+    /// The new credential; `None` deletes the current one.
     pub credential: Option<ScramCredential>,
 }
 
 /// An outcome for each user.
 pub type CredentialOutcomes = BTreeMap<String, Result<(), CoordError>>;
 
-/// Changes passwords; an outcome for each user, by name. Of a user all changes are made or none. A user who loses the last credential also
-/// loses the delegation tokens that they own or have requested.
+/// Alters credentials, and replies with an outcome per user. Each user's changes are atomic. A user who loses
+/// the last credential also loses the delegation tokens that they own or have requested.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+/// UNSUPPORTED_VERSION if some nodes may be unable to read the records.
 pub fn alter_credentials(
     image: &MetadataImage,
     changes: Vec<AlterCredential>,
@@ -161,19 +163,19 @@ fn records_of_user(
     changes.into_iter().map(&mut record).collect()
 }
 
-/// A change of one entity's quotas: each key with its new value, or none.
+/// A change of one entity's quotas.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlterQuotas {
-    /// Whom they are for, or why the request does not say so.
+    /// The entity, or the error from parsing it.
     pub entity: Result<QuotaEntity, CoordError>,
-    /// The changes, by Kafka's names.
+    /// Kafka's quota keys with their new values; `None` removes a quota.
     pub changes: Vec<(String, Option<f64>)>,
 }
 
-/// Changes quotas, or only checks; an outcome for each entity, in their order.
+/// Alters or only validates quotas, and replies with the outcomes in request order.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION as long as some nodes could not read it.
+/// UNSUPPORTED_VERSION if some nodes may be unable to read the records.
 pub fn alter_quotas(
     image: &MetadataImage,
     commands: Vec<AlterQuotas>,

@@ -1,12 +1,12 @@
-//! What may be changed about the topics of the ZooKeeper tree and of the schema registry. Their contents have permissions of their
-//! own, so no topic operation may remove their records or make appends fail.
+//! Restrictions on the topics of the ZooKeeper tree and the schema registry. Their contents have separate
+//! permissions, so no topic operation may remove their records or make appends fail.
 
 use std::collections::BTreeMap;
 
 use coord_base::error::CoordError;
 use coord_base::names::{SCHEMAS_TOPIC, ZNODES_TOPIC};
 
-/// Configs that moving the topic to other brokers needs.
+/// The configs that are needed to move the topic to other brokers.
 const ADJUSTABLE: [&str; 3] = [
     "min.insync.replicas",
     "leader.replication.throttled.replicas",
@@ -22,7 +22,7 @@ const FIXED: [(&str, &str); 5] = [
     ("unclean.leader.election.enable", "false"),
 ];
 
-/// What such a topic holds, and what it is created for.
+/// Describes a reserved topic's content and the trigger of its creation, for error messages.
 fn purpose(topic: &str) -> Option<(&str, &str)> {
     match topic {
         ZNODES_TOPIC => Some(("the ZooKeeper tree", "the first ZooKeeper client")),
@@ -31,7 +31,7 @@ fn purpose(topic: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Refuses a topic that could not serve its purpose.
+/// Rejects a reserved topic unless it is compacted and has one partition.
 pub(super) fn check_creation(
     topic: &str,
     partitions: usize,
@@ -47,7 +47,7 @@ pub(super) fn check_creation(
     Ok(())
 }
 
-/// Refuses further partitions.
+/// Rejects additional partitions for a reserved topic.
 pub(super) fn check_new_partitions(topic: &str) -> Result<(), CoordError> {
     if let Some((content, _)) = purpose(topic) {
         let text = format!("{topic} holds {content} and has exactly one partition.");
@@ -56,7 +56,8 @@ pub(super) fn check_new_partitions(topic: &str) -> Result<(), CoordError> {
     Ok(())
 }
 
-/// Refuses config changes other than those of [`ADJUSTABLE`] and those back to the original state.
+/// Rejects config changes, except to [`ADJUSTABLE`] configs and, for the ZooKeeper tree, back to the original
+/// values.
 pub(super) fn check_configs(
     topic: &str,
     current: &BTreeMap<String, String>,

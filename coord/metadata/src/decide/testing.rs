@@ -1,8 +1,8 @@
-//! What the tests of several decisions have in common.
+//! Shared fixtures for the tests of decisions.
 
 use crate::{MetadataImage, MetadataRecord, decode_entry, encode_entry};
 
-/// Replays the records after a way over the disk, and the snapshot of what came of it.
+/// Replays the records after an encoding round trip, and checks that the resulting image survives a snapshot.
 pub fn replay(image: &mut MetadataImage, records: &[MetadataRecord]) {
     image.replay_all(&decode_entry(&encode_entry(records)).unwrap()).unwrap();
     let mut copy = MetadataImage::new();

@@ -1,4 +1,4 @@
-//! Which topics may be tiered, and how tiering ends (KIP-405, KIP-950; Kafka's `LogConfig.validate`).
+//! The rules for enabling and disabling tiered storage (KIP-405, KIP-950; Kafka's `LogConfig.validate`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ impl TieringRules {
         TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1, compacts: false };
 }
 
-/// Disabling begins a new epoch, so the remote records are deleted even if their leader sees only a later config.
+/// Carries the tiering epoch over to the new configs. Disabling tiering raises it, so the remote records are
+/// deleted even if their leader sees only a later config.
 pub(super) fn carry_epoch(current: &Configs, wanted: &mut Configs) {
     let disables = is_true(current, "remote.storage.enable") && !is_true(wanted, "remote.storage.enable");
     let epoch = coord_base::config::topic::tiering_epoch(current) + u64::from(disables);
@@ -103,7 +104,8 @@ fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result
     }
 }
 
-/// Enables tiering for the topics that do not set it themselves. It is no default, because losing one would hide their remote records.
+/// Enables tiering on the topics that do not configure it. It is set per topic rather than as a default,
+/// because losing the default would hide their remote records.
 pub fn tier_all_topics(image: &MetadataImage) -> Vec<MetadataRecord> {
     const CONFIG: &str = "remote.storage.enable";
     let topics = image.topics().filter(|topic| !topic.is_internal() && !topic.configs.contains_key(CONFIG));
@@ -126,8 +128,8 @@ pub fn check_clonable(source: &TopicImage) -> Result<(), CoordError> {
     })
 }
 
-/// Creates a topic like `source`, whose manifests are in the catalog and have records of epochs before `epoch`. As after an unclean
-/// election, its leaders start their logs at the tiered end.
+/// Creates a topic like `source`, whose manifests are in the catalog and have records of epochs before
+/// `epoch`. As after an unclean election, its leaders start their logs at the tiered end.
 pub fn clone_topic(
     image: &MetadataImage,
     source: &TopicImage,

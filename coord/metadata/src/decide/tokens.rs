@@ -1,4 +1,4 @@
-//! Delegation tokens come, are renewed, and go (Kafka's `DelegationTokenControlManager`).
+//! The creation, renewal and expiration of delegation tokens (Kafka's `DelegationTokenControlManager`).
 
 use coord_base::error::CoordError;
 use coord_base::security::{DelegationToken, Principal};
@@ -8,27 +8,27 @@ use super::security::opened;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
-/// Memory of the delegation tokens that one principal has requested: about 6,000 tokens. Bytes.
+/// The memory limit for the tokens that one principal has requested: about 6,000 tokens.
 const MAX_TOKEN_BYTES_PER_REQUESTER: usize = 2 << 20;
-/// Memory of all delegation tokens. Bytes.
+/// The memory limit for all delegation tokens.
 const MAX_TOKEN_BYTES: usize = 16 << 20;
 
-/// What is to become of a token.
+/// A change to an existing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenChange {
-    /// It is good until then, as far as it can be renewed.
+    /// Sets the expiry time, capped at the token's maximum lifetime.
     ExpireAt {
-        /// When.
+        /// Milliseconds since the Unix epoch.
         ms: i64,
     },
-    /// It is gone.
     Remove,
 }
 
 /// Adds a token. At a limit, expired tokens are removed first.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION as long as some nodes could not read it; POLICY_VIOLATION if there are too many tokens.
+/// UNSUPPORTED_VERSION if some nodes may be unable to read the record; POLICY_VIOLATION if there are too many
+/// tokens.
 pub fn create_token(image: &MetadataImage, token: DelegationToken) -> Result<Decision<()>, CoordError> {
     let (tokens, mut records) = (&image.security().tokens, Vec::new());
     if check_token_count(tokens.iter(), &token).is_err() {
@@ -39,7 +39,8 @@ pub fn create_token(image: &MetadataImage, token: DelegationToken) -> Result<Dec
     Ok(Decision { records: opened(image, records)?, reply: () })
 }
 
-/// Checks that there is room for `new` beside `existing`: any authenticated client can request tokens, and every node keeps all in memory.
+/// Checks that `new` and `existing` fit within the memory limits. Any authenticated client can request
+/// tokens, and every node keeps all of them in memory.
 fn check_token_count<'a>(
     existing: impl Iterator<Item = &'a DelegationToken>,
     new: &DelegationToken,
@@ -69,10 +70,10 @@ fn token_bytes(token: &DelegationToken) -> usize {
     TOKEN_BYTES + principals.map(|principal| PRINCIPAL_BYTES + principal.as_str().len()).sum::<usize>()
 }
 
-/// Changes a token for somebody who may; until when it is good now.
+/// Renews or removes a token on behalf of `principal`. Replies with the new expiry time.
 ///
 /// # Errors
-/// It is not there, has expired, or belongs to somebody else.
+/// The token does not exist or has expired, or the principal may not change it.
 pub fn alter_token(
     image: &MetadataImage,
     id: &str,
@@ -96,7 +97,7 @@ pub fn alter_token(
     Ok(Decision { records: vec![MetadataRecord::DelegationToken { token, is_removed }], reply })
 }
 
-/// Removes the tokens that have expired; how many.
+/// Removes the expired tokens, and replies with their number.
 pub fn remove_expired_tokens(image: &MetadataImage, now_ms: i64) -> Decision<usize> {
     let expired = image.security().tokens.iter().filter(|token| token.has_expired(now_ms));
     let records: Vec<_> = expired

@@ -21,22 +21,21 @@ use crate::slots::SlotAssigner;
 /// One topic of a CreateTopics request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic {
-    /// The name as the client gave it.
     pub name: String,
-    /// Partitions, or -1 for the default or for a manual assignment.
+    /// The partition count; -1 for the default or with a manual assignment.
     pub num_partitions: i32,
     /// Replicas of each partition, or -1 for the default or for a manual assignment.
     pub replication_factor: i16,
     /// Partition index and brokers; empty lets the controller choose.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
-    /// Configs by name; no value is refused.
+    /// Configs by name. A `None` value is rejected.
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// What holds for all topics of a request.
+/// The options that apply to all topics of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreateTopicsOptions {
-    /// What tiered topics are checked against.
+    /// The constraints on tiered topics.
     pub tiering: super::TieringRules,
     /// Checks everything, creates nothing.
     pub validate_only: bool,
@@ -51,11 +50,10 @@ pub struct CreateTopicsOptions {
 pub struct CreatedTopic {
     /// The new topic's id; nil if only validated.
     pub id: Uuid,
-    /// The number of its partitions.
     pub num_partitions: i32,
-    /// Replicas of its first partition.
+    /// The replica count of the first partition.
     pub replication_factor: i16,
-    /// Configs that it was given, by name.
+    /// The topic's config overrides.
     pub configs: BTreeMap<String, String>,
 }
 
@@ -65,11 +63,12 @@ pub type CreateTopicsReply = Vec<(String, Result<CreatedTopic, CoordError>)>;
 /// An outcome for each topic that a request selects.
 pub type DeleteTopicsReply = Vec<(TopicSelector, Result<DeletedTopic, CoordError>)>;
 
-/// Creates topics; replies with an outcome for each *distinct* name in the order in which the names first appear. A name that appears
-/// twice fails once.
+/// Creates topics. Replies with an outcome for each *distinct* name, in order of first appearance. A
+/// duplicate name fails once.
 ///
 /// # Errors
-/// The whole request is refused (POLICY_VIOLATION) if it asks for more than [`super::MAX_PARTITIONS_PER_REQUEST`] partitions.
+/// POLICY_VIOLATION for the whole request if it has more than [`super::MAX_PARTITIONS_PER_REQUEST`]
+/// partitions.
 pub fn create_topics(
     image: &MetadataImage,
     topics: &[NewTopic],
@@ -115,8 +114,8 @@ pub fn create_topics(
     Ok(Decision { records, reply })
 }
 
-/// Decides each command of a request by itself; an outcome for each *distinct* topic name in the order in which the names first appear. A name that appears
-/// twice fails once.
+/// Decides each command of a request independently. Returns an outcome for each *distinct* topic name, in
+/// order of first appearance. A duplicate name fails once.
 pub(super) fn decide_each<'a, C, T>(
     commands: &'a [C],
     name_of: impl Fn(&'a C) -> &'a str,
@@ -281,26 +280,22 @@ fn new_topic_id(image: &MetadataImage, context: &mut DecideContext<'_>) -> Uuid 
     }
 }
 
-/// How a request names a topic.
+/// Identifies a topic in a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TopicSelector {
-    /// By its name.
     Name(String),
-    /// By its id.
     Id(Uuid),
 }
 
 /// A topic that was deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// Its id.
     pub id: Uuid,
-    /// Its name.
     pub name: Arc<str>,
 }
 
-/// Deletes topics; replies with an outcome for each *distinct* selector in the order of first appearance. A selector that appears twice
-/// fails once; a topic that is named both by name and by id fails under both.
+/// Deletes topics; replies with an outcome for each *distinct* selector in the order of first appearance. A
+/// selector that appears twice fails once; a topic that is named both by name and by id fails under both.
 pub fn delete_topics(image: &MetadataImage, selectors: &[TopicSelector]) -> Decision<DeleteTopicsReply> {
     let mut appearances: HashMap<&TopicSelector, usize> = HashMap::new();
     let mut chosen: HashMap<Uuid, usize> = HashMap::new();

@@ -1,4 +1,4 @@
-//! Controllers, their disks and their network.
+//! A simulated cluster of controllers with their disks and network.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,18 +13,18 @@ struct Controller {
     node: Option<QuorumNode>,
     durable: Vec<Vec<u8>>,
     unsynced: VecDeque<Persist>,
-    /// What the committed entries say, in order: the image.
+    /// The values of the committed entries, in order.
     image: Vec<u64>,
 }
 
-/// See the module. What breaks an invariant panics.
+/// A simulated quorum that panics when an invariant is violated.
 pub(super) struct Cluster {
     controllers: BTreeMap<BrokerId, Controller>,
     pub(super) network: Vec<(BrokerId, BrokerId, Vec<u8>)>,
     seed: u64,
-    /// Nothing gets to it or away from it.
+    /// A node whose inbound and outbound messages are dropped.
     pub(super) cut_off: Option<BrokerId>,
-    /// It is cut off, and no time passes for it.
+    /// A node that is isolated and receives no ticks.
     pub(super) frozen: Option<BrokerId>,
     /// A voter was rolled back, so Raft no longer guarantees agreement.
     pub(super) may_diverge: bool,
@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     /// The last confirmed read of each controller.
     pub(super) reads: BTreeMap<BrokerId, ConfirmedRead>,
     pub(super) messages_sent: u64,
-    /// Messages that were sent at the beginning.
+    /// The first messages sent, and all snapshot messages.
     pub(super) sample: Vec<Vec<u8>>,
 }
 
@@ -75,7 +75,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// A controller with an empty disk, which nobody knows yet.
+    /// Starts a controller with an empty disk that is not a member yet.
     pub(super) fn join(&mut self, id: BrokerId) {
         self.add(id, Vec::new());
     }
@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     pub(super) fn node(&self, id: BrokerId) -> &QuorumNode {
-        self.controllers[&id].node.as_ref().expect("it is up")
+        self.controllers[&id].node.as_ref().expect("the node is up")
     }
 
     pub(super) fn image(&self, id: BrokerId) -> &[u64] {
@@ -103,7 +103,7 @@ impl Cluster {
     pub(super) fn restart(&mut self, id: BrokerId) {
         let controller = self.controllers.get_mut(&id).expect("a controller");
         let records =
-            controller.durable.iter().map(|bytes| JournalRecord::decode(bytes).expect("what was written"));
+            controller.durable.iter().map(|bytes| JournalRecord::decode(bytes).expect("a valid record"));
         let recovered = recover(records).expect("a journal without gaps");
         controller.image =
             recovered.snapshot.as_ref().map_or(Vec::new(), |snapshot| decode_image(&snapshot.data));
@@ -115,7 +115,7 @@ impl Cluster {
             uncommitted_bytes_max: 1 << 20,
             seed: self.seed,
         };
-        controller.node = Some(QuorumNode::new(config, &recovered).expect("a sound journal"));
+        controller.node = Some(QuorumNode::new(config, &recovered).expect("a valid journal"));
         self.carry_out(id);
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Of the records that were not synced the first `kept` appends are on disk.
+    /// Crashes a node. Only its first `surviving` unsynced writes reach the disk.
     pub(super) fn crash(&mut self, id: BrokerId, kept: usize) {
         let controller = self.controllers.get_mut(&id).expect("a controller");
         controller.node = None;
@@ -152,22 +152,22 @@ impl Cluster {
     }
 
     pub(super) fn propose(&mut self, id: BrokerId, number: u64) -> Result<LogPosition, QuorumError> {
-        self.input(id, |node| node.propose(number.to_be_bytes().to_vec())).expect("it is up")
+        self.input(id, |node| node.propose(number.to_be_bytes().to_vec())).expect("the node is up")
     }
 
     pub(super) fn read_index(&mut self, id: BrokerId) -> Result<u64, QuorumError> {
-        self.input(id, QuorumNode::read_index).expect("it is up")
+        self.input(id, QuorumNode::read_index).expect("the node is up")
     }
 
     pub(super) fn change(&mut self, id: BrokerId, change: MemberChange) -> Result<LogPosition, QuorumError> {
-        self.input(id, |node| node.change_members(change)).expect("it is up")
+        self.input(id, |node| node.change_members(change)).expect("the node is up")
     }
 
     pub(super) fn hand_over(&mut self, id: BrokerId, to: BrokerId) {
-        self.input(id, |node| node.hand_over(to)).expect("it is up").expect("it leads");
+        self.input(id, |node| node.hand_over(to)).expect("the node is up").expect("the node is the leader");
     }
 
-    /// `id` hears that nobody listens where `of` was.
+    /// Reports to `id` that `peer` is down.
     pub(super) fn gone(&mut self, id: BrokerId, of: BrokerId) {
         self.input(id, |node| node.gone(of));
     }
@@ -186,7 +186,7 @@ impl Cluster {
         self.input(id, |node| node.receive(from, message)).unwrap_or(Ok(()))
     }
 
-    /// Everything that was written is on disk now.
+    /// Makes all pending writes durable.
     pub(super) fn sync(&mut self, id: BrokerId) {
         while let Some(controller) = self.controllers.get_mut(&id)
             && let Some(persist) = controller.unsynced.pop_front()
@@ -209,14 +209,14 @@ impl Cluster {
         let is_snapshot = message.is_snapshot();
         match self.receive(to, from, message) {
             Err(MessageError::Diverged(_) | MessageError::LostEntries { .. }) if self.may_diverge => {}
-            received => received.expect("it is for this node and from that one"),
+            received => received.expect("the message is accepted"),
         }
         if is_snapshot {
             self.input(from, |node| node.snapshot_sent(to, true));
         }
     }
 
-    /// Time passes for all, and nothing is lost.
+    /// Ticks all nodes, syncing every write and delivering every message.
     pub(super) fn settle(&mut self, ticks: usize) {
         for _ in 0..ticks {
             for id in self.ids() {
@@ -232,7 +232,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until somebody may decide.
+    /// Ticks until there is an active leader, and returns it.
     pub(super) fn elect(&mut self) -> BrokerId {
         for _ in 0..100 {
             self.settle(1);
@@ -244,7 +244,7 @@ impl Cluster {
                 return id;
             }
         }
-        panic!("nobody is elected");
+        panic!("no leader was elected");
     }
 
     fn carry_out(&mut self, id: BrokerId) {
@@ -261,7 +261,7 @@ impl Cluster {
                 controller.image.extend(decode_image(&entry.data));
             }
             let known = self.committed.entry(entry.position.index).or_insert_with(|| entry.clone());
-            assert!(*known == entry || self.may_diverge, "all agree about every entry");
+            assert!(*known == entry || self.may_diverge, "all nodes agree on every entry");
         }
         if let Some(change) = output.leader
             && change.leader.is_some()
@@ -271,7 +271,7 @@ impl Cluster {
         }
         let expected: Vec<u64> = self
             .committed
-            .range(..=controller.node.as_ref().expect("it is up").applied().index)
+            .range(..=controller.node.as_ref().expect("the node is up").applied().index)
             .flat_map(|(_, entry)| decode_image(&entry.data))
             .collect();
         assert!(controller.image == expected || self.may_diverge, "the image is a function of the log");

@@ -1,4 +1,4 @@
-//! Several controllers in one thread: their journals, the messages between them, and what must hold.
+//! Tests of the quorum on a simulated single-threaded cluster.
 
 mod cluster;
 mod rollback;
@@ -114,7 +114,7 @@ fn a_leader_that_is_known_to_be_gone_is_replaced_within_a_few_ticks() {
         others.iter().for_each(|id| cluster.gone(*id, leader));
         cluster.settle(4);
         let heirs = others.iter().filter(|id| cluster.node(**id).may_decide()).count();
-        // Where both stand in the same tick their next candidacies decide.
+        // If both campaign in the same tick, a later round decides.
         let is_tie = others.iter().all(|id| !cluster.node(*id).leader().is_some());
         assert!(heirs == 1 || is_tie, "seed {seed}: {heirs} lead");
         assert!(others.contains(&cluster.elect()));
@@ -170,7 +170,7 @@ fn a_controller_joins_by_snapshot_learns_votes_and_leaves() {
     cluster.change(B, MemberChange::Remove(A)).unwrap();
     cluster.settle(5);
     cluster.crash(A, 0);
-    // What it has once known of its quorum it knows after a crash too: it does not wait for somebody who has left.
+    // The membership survives a crash, so the node does not wait for the removed voter.
     cluster.sync(B);
     cluster.crash(B, 0);
     cluster.restart(B);
@@ -212,7 +212,7 @@ fn a_voter_that_is_demoted_learns_on_and_the_others_do_without_its_vote() {
     let entry = cluster.propose(leader, 7).unwrap();
     cluster.settle(20);
     assert!(cluster.applied(leader) >= entry.index);
-    assert_eq!(cluster.image(others[0]), cluster.image(leader), "it learns on");
+    assert_eq!(cluster.image(others[0]), cluster.image(leader), "a learner keeps replicating");
     // Two voters are left, and both are needed.
     cluster.cut_off = Some(others[1]);
     let waits = cluster.propose(leader, 8).unwrap();
@@ -280,7 +280,7 @@ fn messages_survive_encoding_and_damaged_ones_are_refused() {
     cluster.elect();
     let mut seen = cluster.sample.clone();
     assert!(seen.len() > 10);
-    // A snapshot travels as well.
+    // Cover snapshot messages too.
     let mut joined = Cluster::new(1, 5);
     joined.tick(A);
     joined.sync(A);
@@ -323,7 +323,7 @@ fn who_has_lost_what_it_has_acknowledged_is_told_and_does_not_break() {
     cluster.settle(5);
     let wiped = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
     cluster.crash(wiped, 0);
-    // It comes back under its number with an empty disk.
+    // The node restarts with the same id and an empty disk.
     cluster.join(wiped);
     let mut told = 0;
     for _ in 0..10 {

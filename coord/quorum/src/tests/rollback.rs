@@ -13,7 +13,7 @@ struct Accident {
     random: Random,
     intact: BrokerId,
     others: [BrokerId; 2],
-    /// What `intact` has committed.
+    /// The values that `intact` has committed.
     acknowledged: Vec<u64>,
     proposals: u64,
 }

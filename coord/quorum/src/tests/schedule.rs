@@ -1,4 +1,5 @@
-//! Random schedules: messages that are lost, doubled and overtake each other, crashes that lose what was not synced, snapshots at any time.
+//! Random schedules with lost, duplicated and reordered messages, crashes that lose unsynced writes, and
+//! snapshots at any time.
 
 use coord_base::types::BrokerId;
 
@@ -36,7 +37,7 @@ pub(super) fn run(seed: u64) -> Cluster {
                 let leader =
                     cluster.ids().into_iter().find(|id| cluster.is_up(*id) && cluster.node(*id).may_decide());
                 if let Some(leader) = leader {
-                    // It may have lost leadership to somebody it has not heard of.
+                    // The node may have been deposed without knowing it.
                     let _ = cluster.propose(leader, step);
                 }
             }
@@ -69,7 +70,7 @@ fn heal(cluster: &mut Cluster) {
     }
     cluster.settle(60);
     let leader = cluster.elect();
-    let position = cluster.propose(leader, u64::MAX).expect("it leads");
+    let position = cluster.propose(leader, u64::MAX).expect("the node is the leader");
     cluster.settle(20);
     for id in cluster.ids() {
         assert!(cluster.applied(id) >= position.index, "node {id} has not caught up");

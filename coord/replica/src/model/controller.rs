@@ -1,4 +1,4 @@
-//! The controller: the real rules for one partition, and everything that they have led to.
+//! A model controller that applies the real rules to one partition and records every resulting state.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) struct Controller {
     min_insync_replicas: usize,
     next_broker_epoch: i64,
     planted: Planted,
-    /// What brokers hear, in this order.
+    /// The published states, in the order in which brokers receive them.
     pub(super) history: Vec<PartitionState>,
 }
 
@@ -77,7 +77,8 @@ impl Controller {
         self.publish();
     }
 
-    /// A process has started: it gets an epoch and stays fenced until it has caught up with the metadata.
+    /// Registers a new process. It gets a broker epoch and stays fenced until it has caught up with the
+    /// metadata.
     pub(super) fn register(&mut self, id: BrokerId, is_intact: bool) -> i64 {
         let epoch = self.next_broker_epoch;
         self.next_broker_epoch += 1;

@@ -1,4 +1,5 @@
-//! Schedules made by hand: each finds a planted bug that chance meets too rarely, and passes without it.
+//! Handwritten schedules. Each finds a planted bug that random schedules reach too rarely, and passes without
+//! it.
 
 use coord_base::types::BrokerId;
 use storage::planted::{Planted, PlantedBug};
@@ -9,7 +10,7 @@ use super::world::{Checked, Message, World};
 pub(super) const KNOWS: [PlantedBug; 2] =
     [PlantedBug::RefusedProposalForgotten, PlantedBug::RestartForgetsEpoch];
 
-/// Three nodes that have heard of the first state, in which node 0 leads and all are in sync.
+/// Three nodes that have applied the initial state: node 0 leads and all are in sync.
 fn world(planted: Planted) -> World {
     let mut world = World::new(3, 2, planted);
     (0..3).for_each(|node| world.hear(node).expect("nothing can be wrong yet"));
@@ -24,9 +25,9 @@ fn hear_all(world: &mut World, node: usize) -> Checked {
     Ok(())
 }
 
-/// Delivers the oldest message that fits, and keeps a copy of it if that is wanted.
+/// Delivers the oldest matching message. With `duplicate`, a copy stays in flight.
 fn deliver(world: &mut World, fits: impl Fn(&Message) -> bool, keeps_copy: bool) -> Checked {
-    let at = world.network.iter().position(fits).expect("such a message is under way");
+    let at = world.network.iter().position(fits).expect("a matching message is in flight");
     world.deliver(at, keeps_copy)
 }
 
@@ -35,7 +36,7 @@ fn sync(world: &mut World, node: usize) -> Checked {
     world.end_sync(node)
 }
 
-/// `leader` sends all that it has to `follower`, which makes it durable and says so.
+/// Replicates the whole log of `leader` to `follower`, which syncs it.
 fn replicate(world: &mut World, leader: usize, follower: usize) -> Checked {
     let (from, to) = (BrokerId(leader as i32), BrokerId(follower as i32));
     for _ in 0..4 {
@@ -65,7 +66,7 @@ fn a_copy_of_a_refused_proposal_is_accepted_later(world: &mut World) -> Checked 
     world.heartbeat(2);
     hear_all(world, 0)?;
     replicate(world, 0, 2)?;
-    assert!(world.network.iter().any(is_alter), "the leader wants node 2 in sync");
+    assert!(world.network.iter().any(is_alter), "the leader proposes to add node 2");
     world.fence(2);
     deliver(world, is_alter, true)?;
     deliver(world, |message| matches!(message, Message::AlterRefused { .. }), false)?;

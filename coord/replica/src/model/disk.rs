@@ -7,14 +7,13 @@ use storage::partition::leader_epoch::EpochEntry;
 
 use super::super::{BatchSpan, LogGeneration, LogPositions};
 
-/// A batch; the number tells batches apart that lie at the same place.
+/// A batch. `number` distinguishes different batches at the same offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Batch {
     pub(super) span: BatchSpan,
     pub(super) number: u64,
 }
 
-/// What a log consists of.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) start: i64,
@@ -62,13 +61,14 @@ impl Content {
     }
 }
 
-/// The log in memory, and what of it a crash leaves.
+/// The log in memory, and the part that survives a crash.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
     pub(super) memory: Content,
     pub(super) durable: Content,
     unsynced: VecDeque<Write>,
-    /// A sync under way: writes that it covers, and what it will say.
+    /// The sync in flight: the number of writes that it covers, and the generation and end offset that it
+    /// will report.
     syncing: Option<(usize, LogGeneration, Offset)>,
 }
 
@@ -84,7 +84,7 @@ impl Disk {
 
     pub(super) fn truncate(&mut self, to: Offset) {
         self.write(Write::Truncate(to));
-        assert_eq!(self.memory.end(), to, "a truncation cuts between batches");
+        assert_eq!(self.memory.end(), to, "a truncation ends at a batch boundary");
     }
 
     pub(super) fn restart_at(&mut self, at: Offset) {
@@ -113,7 +113,7 @@ impl Disk {
         }
     }
 
-    /// The power fails: of what was not synced, the first `kept` writes have reached the disk.
+    /// Simulates a power failure: a random prefix of the unsynced writes reaches the disk.
     pub(super) fn crash(&mut self, random: u64) {
         let kept = (random % (self.unsynced.len() as u64 + 1)) as usize;
         self.keep(kept);
@@ -126,7 +126,7 @@ impl Disk {
         *self = Disk::default();
     }
 
-    /// Batches from an offset on, at most so many.
+    /// Reads up to `max_batches` batches, starting at `from`.
     pub(super) fn read(&self, from: Offset, at_most: usize) -> Vec<Batch> {
         let from = self.memory.batches.partition_point(|batch| batch.span.base_offset < from);
         self.memory.batches[from..].iter().copied().take(at_most).collect()

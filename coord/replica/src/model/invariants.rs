@@ -1,4 +1,4 @@
-//! What must hold after every step, whatever has happened.
+//! The invariants that are checked after every step.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::controller::Controller;
 use super::disk::{Batch, Content};
 use super::world::Node;
 
-/// Everything that anybody has ever been shown as committed.
+/// Every batch that any replica has exposed as committed, and the leader of every epoch.
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
     committed: Vec<Batch>,
@@ -25,7 +25,8 @@ impl Oracle {
         self.committed.len()
     }
 
-    /// A replica shows everything below `high_watermark`: the same as everybody before it (invariants 1 and 4 of the cluster).
+    /// Checks that the batches below a replica's high watermark equal those exposed before, and records the
+    /// new ones.
     pub(super) fn shown(&mut self, content: &Content, high_watermark: Offset) -> Result<(), String> {
         if high_watermark > content.end() {
             return Err(format!("high watermark {high_watermark} is beyond the end {}", content.end()));
@@ -40,13 +41,13 @@ impl Oracle {
                 self.committed.binary_search_by_key(&batch.span.base_offset, |known| known.span.base_offset);
             match known {
                 Ok(at) if self.committed[at] == *batch => {}
-                _ => return Err(format!("{batch:?} is shown where something else was committed")),
+                _ => return Err(format!("{batch:?} is visible where a different batch was committed")),
             }
         }
         Ok(())
     }
 
-    /// One leader in an epoch, and one life of it (invariant 3).
+    /// Checks that an epoch has only one leader, with one broker epoch.
     pub(super) fn leads(
         &mut self,
         epoch: LeaderEpoch,
@@ -61,13 +62,13 @@ impl Oracle {
         }
     }
 
-    /// Whoever may be elected has every committed record on disk (invariant 2).
+    /// Checks that every electable replica has every committed record on disk.
     pub(super) fn check_candidates(&self, controller: &Controller, nodes: &[Node]) -> Result<(), String> {
         let partition = &controller.partition;
         for id in partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas) {
             let node = &nodes[id.0 as usize];
             if node.is_wiped {
-                // The controller has not heard of it yet.
+                // The controller does not know about the wipe yet.
                 continue;
             }
             self.has_all(&node.disk.durable).map_err(|lacks| format!("candidate {id} lacks {lacks:?}"))?;
@@ -85,7 +86,8 @@ impl Oracle {
         }
     }
 
-    /// After all faults have ended: everybody has everything, and knows it.
+    /// Checks that, once faults have ended, every replica is in sync and has the whole log and the final high
+    /// watermark.
     pub(super) fn check_settled(&self, controller: &Controller, nodes: &[Node]) -> Result<(), String> {
         if controller.partition.in_sync_replicas.len() != nodes.len() {
             return Err(format!("not all are in sync in the end: {:?}", controller.partition));

@@ -1,14 +1,16 @@
-//! A partition on several nodes under random schedules: the real [`Replica`](super::Replica)s and the real rules of the controller, over a simulated network and
-//! simulated disks, with the invariants checked after every step.
+//! A model test of one partition under random schedules. It runs the real [`Replica`](super::Replica) and the
+//! controller's real rules over a simulated network and simulated disks, and checks the invariants after
+//! every step.
 //!
-//! - [`disk`]: a log with an order of writes, of which a crash keeps a prefix;
-//! - [`controller`]: the partition's state and its history, atomic;
-//! - [`world`]: nodes, messages under way, and the steps that can be taken;
-//! - [`invariants`]: what must hold after each of them;
-//! - [`schedule`]: which step is taken, drawn from a seed;
-//! - [`directed`]: schedules made by hand, for what chance meets too rarely.
+//! - [`disk`]: a log whose unsynced writes are reduced to a prefix by a crash;
+//! - [`controller`]: the partition's state, which changes atomically, and its history;
+//! - [`world`]: the nodes, the messages in flight, and the possible steps;
+//! - [`invariants`]: the checks after each step;
+//! - [`schedule`]: the seeded choice of steps;
+//! - [`directed`]: handwritten schedules for cases that random ones reach too rarely.
 //!
-//! Messages are lost, doubled and overtake each other, although channels do not do that to them: what holds here holds there.
+//! Messages are lost, duplicated and reordered. Real channels give stronger guarantees, so the invariants
+//! hold there too.
 
 mod controller;
 mod directed;
@@ -22,7 +24,7 @@ use std::collections::BTreeMap;
 use schedule::run;
 use storage::planted::{Planted, PlantedBug};
 
-/// Prints the steps of a failing run, so that it can be read, and fails.
+/// Reruns a failing seed with tracing, and panics with the end of the trace.
 fn fail(seed: u64, planted: Planted, problem: &str) -> ! {
     let (_, trace) = run(seed, planted, true);
     let tail = trace.len().saturating_sub(120);
@@ -56,7 +58,7 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// There are no consumers here, and no shell: the simulator has them.
+/// Bugs that need consumers or the shell, which only the simulator has.
 const LEFT_TO_THE_SIMULATOR: [PlantedBug; 4] = [
     PlantedBug::QuietEpochUnknown,
     PlantedBug::AnsweredBeforeCommit,
@@ -64,7 +66,7 @@ const LEFT_TO_THE_SIMULATOR: [PlantedBug; 4] = [
     PlantedBug::LeadershipNotLoaded,
 ];
 
-/// Seeds within which chance finds a bug; the others have schedules in [`directed`].
+/// Each bug must be found within a budget of seeds, unless it has a schedule in [`directed`].
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "planted bugs need debug assertions")]
 fn random_schedules_find_the_planted_bugs() {

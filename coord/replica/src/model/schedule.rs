@@ -1,4 +1,4 @@
-//! Which step is taken, drawn from a seed.
+//! Random schedules: the seeded choice of steps and faults.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::world::{Checked, World};
 const STEPS: u64 = 500;
 const NODES: u64 = 3;
 
-/// SplitMix64: seeds next to each other give unrelated sequences.
+/// SplitMix64, which yields unrelated sequences for adjacent seeds.
 pub(super) struct Random(u64);
 
 impl Random {
@@ -37,7 +37,8 @@ impl Random {
 
 pub(super) type Outcome = Result<BTreeMap<&'static str, u64>, String>;
 
-/// Runs one seed; returns what happened, how often, or the first invariant that broke, and the trace if it is wanted.
+/// Runs one seed. Returns the event counts or the first violated invariant, and the trace if `with_trace` is
+/// set.
 pub(super) fn run(seed: u64, planted: Planted, traces: bool) -> (Outcome, Vec<String>) {
     let mut random = Random::new(seed);
     let min_insync_replicas = if random.one_in(4) { 1 } else { 2 };
@@ -48,7 +49,7 @@ pub(super) fn run(seed: u64, planted: Planted, traces: bool) -> (Outcome, Vec<St
 }
 
 fn drive(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> Checked {
-    // How rough it is differs from seed to seed: with constant faults little is ever committed.
+    // The fault rate varies by seed, because little is committed under constant faults.
     let fault_chance = 8 << random.below(4);
     for _ in 0..STEPS {
         match random.one_in(fault_chance) {

@@ -1,4 +1,4 @@
-//! Nodes, the messages between them, and every step that can be taken.
+//! The model's nodes and network, and every possible step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +22,13 @@ pub(super) struct Node {
     /// `None` while the process is down.
     pub(super) replica: Option<Replica>,
     pub(super) disk: Disk,
-    /// Whether the disk has lost everything and the controller does not know.
+    /// Whether the disk was wiped and the controller does not know yet.
     pub(super) is_wiped: bool,
-    /// The next state of the controller's history that the node hears of.
+    /// The index of the next state in the controller's history that the node applies.
     pub(super) metadata_at: usize,
-    /// The state in which the node knows that it is registered.
+    /// The length of the history that includes the node's registration.
     registered_at: usize,
-    /// Followers to whom there is something to send.
+    /// The followers for which a message is due.
     pub(super) ready: BTreeSet<BrokerId>,
 }
 
@@ -115,7 +115,7 @@ impl World {
         self.nodes[node].replica.as_ref().is_some_and(|replica| matches!(replica.role(), Role::Leader { .. }))
     }
 
-    /// Gives an input to a node's replica and carries out what follows.
+    /// Passes an input to a node's replica and applies the effects.
     fn input(
         &mut self,
         node: usize,
@@ -155,7 +155,7 @@ impl World {
     fn role_changed(&mut self, node: usize, role: Role) -> Checked {
         let node = &mut self.nodes[node];
         node.ready.retain(|_| matches!(role, Role::Leader { .. }));
-        let replica = node.replica.as_mut().expect("it has just said so");
+        let replica = node.replica.as_mut().expect("the replica has just produced an effect");
         match role {
             Role::Leader { .. } => self.oracle.leads(replica.leader_epoch(), node.id, node.broker_epoch),
             Role::Follower { .. } => {
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// The controller has done something.
+    /// Runs a controller action, and traces and counts its changes.
     fn controller_acts(&mut self, act: impl FnOnce(&mut Controller)) {
         let before = self.controller.partition.clone();
         act(&mut self.controller);
@@ -200,7 +200,7 @@ impl World {
         })
     }
 
-    /// Sends what there is for one follower.
+    /// Sends the next message to one follower, if one is due.
     pub(super) fn send(&mut self, node: usize, to: BrokerId, at_most: usize) {
         let from = &mut self.nodes[node];
         from.ready.remove(&to);
@@ -272,7 +272,7 @@ impl World {
                 batches[skip..].iter().for_each(|batch| disk.append(*batch));
                 log_start_offset.into_iter().for_each(|to| disk.advance_start(to));
                 let end = self.nodes[node].replica.as_ref().expect("up").log().end();
-                assert_eq!(self.nodes[node].disk.memory.end(), end, "the replica knows its log");
+                assert_eq!(self.nodes[node].disk.memory.end(), end, "the replica's log end matches the disk's");
             }
         }
         self.carry_out(node, effects)
@@ -306,14 +306,14 @@ impl World {
         }
     }
 
-    /// A node hears of the next state.
+    /// Delivers the next partition state to a node.
     pub(super) fn hear(&mut self, node: usize) -> Checked {
         let at = self.nodes[node].metadata_at;
         let Some(state) = self.controller.history.get(at).cloned() else { return Ok(()) };
         if !self.is_up(node) {
             return Ok(());
         }
-        self.note(|| format!("      {node} hears of {state:?}"));
+        self.note(|| format!("      {node} applies {state:?}"));
         self.nodes[node].metadata_at += 1;
         self.input(node, |replica, now_ms, effects| replica.state_changed(&state, now_ms, effects))
     }
@@ -326,13 +326,13 @@ impl World {
         self.input(node, |replica, _, effects| replica.channel_opened(peer, effects))
     }
 
-    /// Old records go.
+    /// Deletes the leader's oldest batch if it is committed.
     pub(super) fn retain(&mut self, node: usize) -> Checked {
         if !self.leads(node) {
             return Ok(());
         }
         let node = &mut self.nodes[node];
-        let replica = node.replica.as_mut().expect("it leads");
+        let replica = node.replica.as_mut().expect("a leader is up");
         let Some(first) = node.disk.memory.batches.first() else { return Ok(()) };
         if first.span.end_offset <= replica.high_watermark() {
             replica.log_start_advanced(first.span.end_offset);
@@ -349,7 +349,8 @@ impl World {
         node.disk.crash(random);
     }
 
-    /// The disk is exchanged for an empty one while the process is down. Only as long as nothing committed has but one copy.
+    /// Replaces the disk of a stopped node with an empty one, unless it holds the last copy of committed
+    /// records.
     pub(super) fn wipe(&mut self, node: usize) {
         let partition = &self.controller.partition;
         let complete = partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas);
@@ -363,7 +364,7 @@ impl World {
         self.nodes[node].is_wiped = true;
     }
 
-    /// A new process: it registers, and replays metadata from an earlier state on.
+    /// Starts a new process, which registers and replays the metadata from an earlier state.
     pub(super) fn restart(&mut self, node: usize, metadata_at: usize) {
         if self.is_up(node) {
             return;
@@ -381,7 +382,7 @@ impl World {
         node.replica = Some(Replica::new(config, node.disk.memory.positions()));
     }
 
-    /// A heartbeat: the controller lets a broker take part again once that one knows of its registration.
+    /// Unfences the broker once it has replayed its own registration.
     pub(super) fn heartbeat(&mut self, node: usize) {
         let id = self.nodes[node].id;
         let has_caught_up = self.nodes[node].metadata_at >= self.nodes[node].registered_at;
@@ -405,9 +406,9 @@ impl World {
         self.oracle.check_candidates(&self.controller, &self.nodes)
     }
 
-    // ---- the end of all faults
+    // ---- recovery
 
-    /// Everything works from now on; after a while everybody must be in sync and know it.
+    /// Runs without faults, and checks that all replicas converge.
     pub(super) fn heal(&mut self) -> Checked {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         for node in &all {

@@ -1,15 +1,12 @@
-//! Numeric group configs whose default and range are broker settings: `group.share.X`, `group.share.min.X` and `group.share.max.X` for `share.X`.
+//! Numeric group configs whose default and range are broker settings: `group.share.X`, `group.share.min.X`
+//! and `group.share.max.X` for `share.X`.
 
-/// One such config, as the broker's settings define it.
+/// The default and the inclusive range of a group config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounded {
-    /// The group config's name.
     pub name: &'static str,
-    /// The value of a group that does not set it.
     pub default: i32,
-    /// The lowest value.
     pub min: i32,
-    /// The highest value.
     pub max: i32,
 }
 
@@ -17,7 +14,7 @@ const fn row(name: &'static str, default: i32, min: i32, max: i32) -> Bounded {
     Bounded { name, default, min, max }
 }
 
-/// All of them, with Kafka's defaults.
+/// All bounded configs, with Kafka's defaults.
 pub const BOUNDED: [Bounded; 14] = [
     row("consumer.assignment.interval.ms", 1_000, 0, 15_000),
     row("share.assignment.interval.ms", 1_000, 0, 15_000),
@@ -40,8 +37,8 @@ pub fn position(name: &str) -> Option<usize> {
     BOUNDED.iter().position(|row| row.name == name)
 }
 
-/// The broker setting with the `min` or `max` of a group config.
+/// The name of the broker setting for a group config's `bound`, which is `min` or `max`.
 pub fn limit_setting(name: &str, end: &str) -> String {
-    let (kind, rest) = name.split_once('.').expect("it begins with the kind of group");
+    let (kind, rest) = name.split_once('.').expect("the name starts with the group type");
     format!("group.{kind}.{end}.{}", rest.trim_start_matches("num."))
 }

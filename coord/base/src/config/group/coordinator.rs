@@ -1,24 +1,22 @@
-//! Kafka's configs of the group coordinator, with Kafka's defaults (`GroupCoordinatorConfig`, 4.1).
+//! The configs of the group coordinator, with the defaults of Kafka 4.1 (`GroupCoordinatorConfig`).
 
 use storage::planted::Planted;
 
 use super::bounded::{BOUNDED, Bounded};
 
-/// Which groups may change their protocol while they have members (`group.consumer.migration.policy`).
+/// The allowed online migrations between group protocols (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsumerGroupMigrationPolicy {
-    /// Both ways.
     Bidirectional,
     /// From classic to consumer only.
     Upgrade,
     /// From consumer to classic only.
     Downgrade,
-    /// Neither way.
     Disabled,
 }
 
 impl ConsumerGroupMigrationPolicy {
-    /// The policy of this name, in any case of letters.
+    /// Parses a policy name, ignoring case.
     pub fn parse(name: &str) -> Option<Self> {
         [Self::Bidirectional, Self::Upgrade, Self::Downgrade, Self::Disabled]
             .into_iter()
@@ -49,53 +47,54 @@ impl ConsumerGroupMigrationPolicy {
 /// The configs of the group coordinator; each field is Kafka's name with underscores.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupConfig {
-    /// `group.min.session.timeout.ms`: the shortest session time-out that a classic member may ask for, in ms.
+    /// `group.min.session.timeout.ms`: the minimum session timeout that a classic member may request.
     pub group_min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`: the longest session time-out that a classic member may ask for, in ms.
+    /// `group.max.session.timeout.ms`: the maximum session timeout that a classic member may request.
     pub group_max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty classic group waits for more members, in ms.
     pub group_initial_rebalance_delay_ms: i32,
-    /// `group.max.size`: members that one classic group may have.
+    /// `group.max.size`: the maximum number of members of a classic group.
     pub group_max_size: i32,
-    /// `group.consumer.session.timeout.ms`: session time-out of consumer groups, in ms.
+    /// `group.consumer.session.timeout.ms`: the default session timeout of consumer groups.
     pub group_consumer_session_timeout_ms: i32,
-    /// `group.consumer.min.session.timeout.ms`: least value of the group's own `consumer.session.timeout.ms`.
+    /// `group.consumer.min.session.timeout.ms`: the lower bound of a group's `consumer.session.timeout.ms`.
     pub group_consumer_min_session_timeout_ms: i32,
-    /// `group.consumer.max.session.timeout.ms`: greatest value of the group's own `consumer.session.timeout.ms`.
+    /// `group.consumer.max.session.timeout.ms`: the upper bound of a group's `consumer.session.timeout.ms`.
     pub group_consumer_max_session_timeout_ms: i32,
-    /// `group.consumer.heartbeat.interval.ms`: how often members of consumer groups send heartbeats, in ms.
+    /// `group.consumer.heartbeat.interval.ms`: the default heartbeat interval of consumer groups.
     pub group_consumer_heartbeat_interval_ms: i32,
-    /// `group.consumer.min.heartbeat.interval.ms`: least value of the group's own `consumer.heartbeat.interval.ms`.
+    /// `group.consumer.min.heartbeat.interval.ms`: the lower bound of a group's heartbeat interval.
     pub group_consumer_min_heartbeat_interval_ms: i32,
-    /// `group.consumer.max.heartbeat.interval.ms`: greatest value of the group's own `consumer.heartbeat.interval.ms`.
+    /// `group.consumer.max.heartbeat.interval.ms`: the upper bound of a group's heartbeat interval.
     pub group_consumer_max_heartbeat_interval_ms: i32,
-    /// `group.consumer.max.size`: members that one consumer group may have.
+    /// `group.consumer.max.size`: the maximum number of members of a consumer group.
     pub group_consumer_max_size: i32,
     /// `group.consumer.assignors`: server-side assignors by name; the first is the default.
     pub group_consumer_assignors: Vec<String>,
-    /// `group.consumer.migration.policy`: which groups may change their protocol while they have members.
+    /// `group.consumer.migration.policy`: the allowed online migrations between group protocols.
     pub group_consumer_migration_policy: ConsumerGroupMigrationPolicy,
     /// `group.consumer.regex.refresh.interval.ms`: how often regular expressions are resolved again, in ms.
     pub group_consumer_regex_refresh_interval_ms: i32,
-    /// `group.share.max.size`: members that one share group may have.
+    /// `group.share.max.size`: the maximum number of members of a share group.
     pub group_share_max_size: i32,
-    /// `group.streams.max.size`: members that one streams group may have.
+    /// `group.streams.max.size`: the maximum number of members of a streams group.
     pub group_streams_max_size: i32,
     /// Defaults and ranges of the other numeric group configs.
     pub bounded: [Bounded; BOUNDED.len()],
-    /// `offsets.retention.minutes`: how long offsets of a group without members (or of topics it has left) are kept, in minutes.
+    /// `offsets.retention.minutes`: the retention of the offsets of an empty group or an unsubscribed topic.
     pub offsets_retention_minutes: i32,
-    /// `offsets.retention.check.interval.ms`: how often expired offsets are looked for, in ms.
+    /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub offsets_retention_check_interval_ms: i64,
-    /// `offset.metadata.max.bytes`: the longest metadata of one committed offset, in bytes.
+    /// `offset.metadata.max.bytes`: the maximum size of a committed offset's metadata.
     pub offset_metadata_max_bytes: i32,
     /// `offsets.commit.timeout.ms`: how long a commit may wait to become durable, in ms. Read by the shell.
     pub offsets_commit_timeout_ms: i32,
     /// `offsets.topic.num.partitions`: partitions of `__consumer_offsets`. Read by the shell.
     pub offsets_topic_num_partitions: i32,
-    /// `offsets.topic.segment.bytes`: size of the segments of `__consumer_offsets`, in bytes. Read by the shell.
+    /// `offsets.topic.segment.bytes`: size of the segments of `__consumer_offsets`, in bytes. Read by the
+    /// shell.
     pub offsets_topic_segment_bytes: i32,
-    /// The rule that is left out, for tests of tests. No config.
+    /// A planted bug, used to verify that tests detect it. Not a config.
     pub planted: Planted,
 }
 
@@ -133,7 +132,7 @@ impl Default for GroupConfig {
 impl GroupConfig {
     /// Sets the default of a config of [`BOUNDED`], for tests and simulations.
     pub fn set_default(&mut self, name: &str, value: i32) {
-        self.bounded[super::bounded::position(name).expect("a name of the table")].default = value;
+        self.bounded[super::bounded::position(name).expect("the name is in BOUNDED")].default = value;
     }
 
     /// `offsets.retention.minutes` in ms.

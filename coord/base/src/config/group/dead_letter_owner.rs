@@ -1,7 +1,7 @@
 //! The client on whose behalf a share group's dead letters are written.
 //!
-//! Dead letters copy records from whatever topics the group consumes, now or later. The client that names the dead-letter topic is therefore stored
-//! with the group's configs, and every copy needs its permissions.
+//! Dead letters copy records from whatever topics the group consumes, now or later. The client that names the
+//! dead-letter topic is therefore stored with the group's configs, and every copy needs its permissions.
 //!
 //! ```text
 //! owner := address | for the principal's name and each alias: " " | length in bytes | ":" | name
@@ -13,13 +13,13 @@ use std::net::IpAddr;
 use crate::security::acl::CLUSTER_NAME;
 use crate::security::{Acls, Asker, Operation, Principal, ResourceType, Rights, Rules};
 
-/// The group config that stores the owner, from format version 3. Clients can neither see nor set it. Without it, dead letters need no permissions.
+/// The group config that stores the owner, from format version 3. Clients can neither see nor set it. Without
+/// it, dead letters need no permissions.
 pub const DEAD_LETTER_OWNER: &str = "errors.deadletterqueue.owner";
 
-/// All that ACLs depend on.
+/// The client identity that ACLs are evaluated against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterOwner {
-    /// The client's principal.
     pub principal: Principal,
     /// The client's address.
     pub host: IpAddr,
@@ -33,7 +33,7 @@ impl fmt::Display for DeadLetterOwner {
 }
 
 impl DeadLetterOwner {
-    /// Reads the value of [`DEAD_LETTER_OWNER`].
+    /// Parses the value of [`DEAD_LETTER_OWNER`].
     pub fn parse(text: &str) -> Option<DeadLetterOwner> {
         let (host, mut rest) = text.split_at(text.find(' ')?);
         let mut names = Vec::new();
@@ -46,7 +46,8 @@ impl DeadLetterOwner {
         Some(DeadLetterOwner { principal: Principal::user_with_aliases(names)?, host: host.parse().ok()? })
     }
 
-    /// The permission and the topic that the owner lacks in order to copy records from `source` to `target` itself.
+    /// Returns the first permission, with its topic, that the owner lacks to copy records from `source` to
+    /// `target`.
     pub fn missing_permission<'t>(
         &self,
         acls: &Acls,

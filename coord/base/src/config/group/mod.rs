@@ -1,8 +1,8 @@
-//! Configs of groups (KIP-848): what one group has different from the broker's own settings for all groups.
+//! Group configs (KIP-848): per-group overrides of the broker's group settings.
 //!
 //! - `coordinator`, [`bounded`]: the broker's `group.*` and `offsets.*` settings;
-//! - `overrides`, [`share`]: one group's values, typed;
-//! - [`dead_letter_owner`]: whose permissions dead letters need.
+//! - `overrides`, [`share`]: the typed values of one group;
+//! - [`dead_letter_owner`]: the client whose permissions apply to dead letters.
 
 pub mod bounded;
 mod coordinator;
@@ -21,7 +21,7 @@ use crate::error::CoordError;
 /// The name of the only assignor of streams groups.
 pub const ASSIGNOR_NAME: &str = "sticky";
 
-/// The rows, sorted by name. Defaults are those of a broker without settings of its own; see [`default_of`].
+/// The definitions, sorted by name. The defaults assume default broker settings; see [`default_value`].
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
     row(
         "consumer.assignment.interval.ms",
@@ -252,14 +252,14 @@ pub(super) const fn offload(name: &'static str) -> ConfigDefinition {
     )
 }
 
-/// The row of this name.
+/// Looks up a definition by name.
 pub fn group_config(name: &str) -> Option<&'static ConfigDefinition> {
     let index = GROUP_CONFIGS.binary_search_by(|definition| definition.name.cmp(name)).ok()?;
     Some(&GROUP_CONFIGS[index])
 }
 
-/// The value that a group has which does not set the config itself: the broker's, where it has a setting for it.
-/// Otherwise it is `dynamic`, the value of the dynamic broker config `group.NAME`, if that is set.
+/// The value for a group that does not override the config: the broker's setting if there is one, else
+/// `dynamic` (the dynamic broker config `group.NAME`), else the built-in default.
 pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: Option<&str>) -> String {
     match definition.name {
         "consumer.heartbeat.interval.ms" => broker.group_consumer_heartbeat_interval_ms.to_string(),
@@ -273,10 +273,10 @@ pub fn default_of(definition: &ConfigDefinition, broker: &GroupConfig, dynamic: 
     }
 }
 
-/// Checks all configs of one group: known names, valid values, within the broker's limits, in agreement with each other.
+/// Validates a group's configs: names, values, the broker's limits, and constraints between configs.
 ///
 /// # Errors
-/// INVALID_CONFIG, in Kafka's words.
+/// INVALID_CONFIG, with Kafka's message.
 pub fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
     check_each(configs, "group", group_config)?;
     share::validate(configs, broker)?;

@@ -1,4 +1,4 @@
-//! The configs of single groups (`kafka-configs --entity-type groups`).
+//! Per-group config overrides (`kafka-configs --entity-type groups`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::config::group::GroupConfig;
 use crate::config::group::bounded::{self, BOUNDED};
 
-/// The name of a group's own session time-out.
+/// The group config that overrides the session timeout.
 pub const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
-/// The name of a group's own heartbeat interval.
+/// The group config that overrides the heartbeat interval.
 pub const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
 
-/// What is set for one group; `None` is the broker's value.
+/// The overrides of one group. `None` selects the broker's value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GroupOverrides {
     /// `consumer.session.timeout.ms`
@@ -27,7 +27,7 @@ pub struct GroupOverrides {
 }
 
 impl GroupOverrides {
-    /// What these configs say, as [`crate::config::group::validate`] has let them in.
+    /// Parses configs that have passed [`crate::config::group::validate`].
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let number = |name| configs.get(name).and_then(|value: &String| value.trim().parse().ok());
         GroupOverrides {
@@ -43,14 +43,14 @@ impl GroupOverrides {
         }
     }
 
-    /// The group's value of a config of [`BOUNDED`], within the broker's current limits.
+    /// The group's value of a config in [`BOUNDED`], clamped to the broker's current limits.
     pub fn number(&self, name: &str, broker: &GroupConfig) -> i32 {
-        let at = bounded::position(name).expect("a name of the table");
+        let at = bounded::position(name).expect("the name is in BOUNDED");
         let row = broker.bounded[at];
         self.bounded[at].map_or(row.default, |own| own.max(row.min).min(row.max))
     }
 
-    /// The group's session time-out, in ms: its own, within the broker's limits of today.
+    /// The group's session timeout, clamped to the broker's current limits.
     pub fn session_timeout_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_session_timeout_ms {
             Some(own) => own
@@ -60,7 +60,7 @@ impl GroupOverrides {
         }
     }
 
-    /// The group's heartbeat interval, in ms: its own, within the broker's limits of today.
+    /// The group's heartbeat interval, clamped to the broker's current limits.
     pub fn heartbeat_interval_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_heartbeat_interval_ms {
             Some(own) => own

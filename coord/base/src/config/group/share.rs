@@ -19,19 +19,19 @@ pub const RECORD_TTL: &str = "share.record.ttl.ms";
 /// The topic config that allows dead letters.
 pub const DEAD_LETTERS_ENABLED: &str = "errors.deadletterqueue.group.enable";
 
-/// Where a group starts in a partition.
+/// The initial offset of a share group in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetReset {
     /// At the log start offset.
     Earliest,
-    /// At the end.
+    /// At the end of the log.
     Latest,
     /// At the first record that is at most this old, in ms.
     ByDuration(i64),
 }
 
 impl OffsetReset {
-    /// Reads `share.auto.offset.reset`.
+    /// Parses `share.auto.offset.reset`.
     pub fn parse(text: &str) -> Option<Self> {
         match text.trim() {
             "earliest" => Some(OffsetReset::Earliest),
@@ -75,7 +75,7 @@ pub struct ShareConfig {
 }
 
 impl ShareConfig {
-    /// From a group's validated configs and the broker's defaults.
+    /// Combines a group's validated configs with the broker's defaults.
     pub fn of(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Self {
         const RENEW: &str = "share.renew.acknowledge.enable";
         let own = GroupOverrides::of(configs);
@@ -102,7 +102,7 @@ impl ShareConfig {
         }
     }
 
-    /// The wait after `deliveries` failed deliveries. `seed` adds up to a fifth as jitter.
+    /// The backoff after `deliveries` failed deliveries, plus up to 20% of jitter derived from `seed`.
     pub fn retry_delay_ms(&self, deliveries: i16, seed: i64) -> i64 {
         let delay =
             (self.backoff_ms << (deliveries - 1).clamp(0, 30)).min(self.backoff_max_ms.max(self.backoff_ms));

@@ -1,4 +1,4 @@
-//! A cluster of four brokers whose metadata changes by decisions alone.
+//! Tests of replication decisions on a cluster of four brokers.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// With one partition on the brokers 0, 1 and 2.
+    /// Creates a cluster with one partition on brokers 0, 1 and 2.
     fn new(min_insync_replicas: &str) -> Self {
         let mut cluster =
             Cluster { image: MetadataImage::new(), defaults: TopicDefaults::default(), topic: Uuid::nil() };
@@ -151,7 +151,7 @@ fn replicas_that_leave_below_the_minimum_stay_eligible_and_come_back_as_leaders(
     let state = cluster.state();
     assert_eq!(state.leader, BrokerId::NONE);
     assert!(state.in_sync_replicas.is_empty());
-    assert_eq!(ids(&state.eligible_leader_replicas), [1, 2], "broker 0 left while there were enough");
+    assert_eq!(ids(&state.eligible_leader_replicas), [1, 2], "broker 0 left while the ISR was large enough");
     cluster.start(BROKERS[0], true);
     assert_eq!(cluster.state().leader, BrokerId::NONE, "it may lack what was committed after it had left");
     cluster.start(BROKERS[2], true);
@@ -276,7 +276,7 @@ fn the_only_replica_that_has_everything_is_not_dropped_because_a_reassignment_en
         }
     };
     refuses(&mut cluster);
-    // Nobody leads then, and it is the only one that may.
+    // The partition then has no leader, and broker 3 is the only eligible one.
     cluster.fence(BROKERS[3]);
     refuses(&mut cluster);
 }
@@ -285,7 +285,7 @@ fn the_only_replica_that_has_everything_is_not_dropped_because_a_reassignment_en
 fn the_epoch_grows_when_a_replica_goes_so_that_what_it_acknowledged_does_not_count_for_its_successor() {
     let mut cluster = Cluster::new("2");
     cluster.reassign(&Reassignment::To(vec![BROKERS[0], BROKERS[1], BROKERS[3]])).unwrap();
-    assert_eq!(cluster.state().leader_epoch, LeaderEpoch(0), "nobody has gone yet");
+    assert_eq!(cluster.state().leader_epoch, LeaderEpoch(0), "no replica was removed yet");
     cluster.propose(&BROKERS).unwrap();
     let state = cluster.state();
     assert_eq!(
@@ -310,7 +310,7 @@ fn a_process_that_registers_again_has_the_epoch_that_it_had() {
     cluster.heartbeat(BROKERS[3], false);
     let again = cluster.run(|view| register_replica_broker(view, command, true, true)).unwrap();
     assert_eq!(again, first);
-    assert!(cluster.image.is_active(BROKERS[3]), "it takes part still");
+    assert!(cluster.image.is_active(BROKERS[3]), "the broker is still unfenced");
 }
 
 #[test]
@@ -341,8 +341,8 @@ fn a_change_of_min_insync_replicas_reaches_the_leader_with_the_state_in_which_it
         cluster.state()
     };
     let epoch = cluster.state().partition_epoch;
-    assert_eq!(set(&mut cluster, "5").partition_epoch, epoch + 1, "as many as there are replicas");
-    assert_eq!(set(&mut cluster, "3").partition_epoch, epoch + 1, "that is the same");
+    assert_eq!(set(&mut cluster, "5").partition_epoch, epoch + 1, "capped at the replica count");
+    assert_eq!(set(&mut cluster, "3").partition_epoch, epoch + 1, "the effective value is unchanged");
     cluster.fence(BROKERS[2]);
     assert_eq!(ids(&cluster.state().eligible_leader_replicas), [2]);
     let state = set(&mut cluster, "2");
@@ -366,7 +366,7 @@ fn brokers_that_are_not_heard_of_for_a_session_expire_and_a_new_controller_waits
     sessions.begin_anew(MonotonicMs(30_000));
     assert!(
         sessions.expired(&cluster.image, 9_000, MonotonicMs(39_000)).is_empty(),
-        "who did not listen cannot say who was silent"
+        "a stalled controller restarts all sessions"
     );
     assert_eq!(sessions.expired(&cluster.image, 9_000, MonotonicMs(39_001)).len(), BROKERS.len());
 }
@@ -387,7 +387,7 @@ fn a_broker_that_is_let_in_has_been_heard_of_by_then_unless_it_is_an_earlier_pro
 fn brokers_at_whose_address_nobody_listens_leave_soon_unless_they_are_heard_of() {
     let mut cluster = Cluster::new("1");
     let epochs: Vec<i64> = BROKERS.iter().map(|broker| cluster.epoch(*broker)).collect();
-    // A new controller has heard of nobody, also of those that were gone before it came.
+    // The start of a new controller does not count as contact with brokers that went down before it.
     let mut sessions = BrokerSessions::new(MonotonicMs(1_050));
     let gone = [(BROKERS[0], MonotonicMs(1_000)), (BROKERS[1], MonotonicMs(1_000))];
     assert!(sessions.left(&cluster.image, &gone, MonotonicMs(1_199)).is_empty());
@@ -396,7 +396,7 @@ fn brokers_at_whose_address_nobody_listens_leave_soon_unless_they_are_heard_of()
     cluster.fence(BROKERS[0]);
     assert!(
         sessions.left(&cluster.image, &gone, MonotonicMs(1_300)).is_empty(),
-        "it does not take part any more"
+        "the broker is already fenced"
     );
 }
 
@@ -408,9 +408,9 @@ fn a_broker_whose_disk_is_full_leads_nothing_that_others_can_lead_until_it_has_r
     assert_eq!(cluster.run(|view| Ok(relieve_full_brokers(view, sessions.full()))), Ok(1));
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[1], LeaderEpoch(1)));
-    assert_eq!(ids(&state.in_sync_replicas), [0, 1, 2], "what it has is still there");
+    assert_eq!(ids(&state.in_sync_replicas), [0, 1, 2], "the replica stays in the ISR");
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();
-    assert_eq!(cluster.state().leader, BROKERS[1], "the preferred leader has no room");
+    assert_eq!(cluster.state().leader, BROKERS[1], "the preferred leader's disk is full");
 
     sessions.note_disks(BROKERS[0], &[]);
     cluster.run(|view| Ok(balance_leaders(view, sessions.full(), 10))).unwrap();

@@ -1,3 +1,4 @@
+//! Tests of replica moves between directories, and of failed and replaced disks.
 use super::*;
 use crate::decide::{FORMAT_VERSION, place_added_replicas, set_replica_directory, settle_directories};
 use crate::{LogDirs, ReplicaDirectory, decode_entry, encode_entry};
