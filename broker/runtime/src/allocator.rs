@@ -1,10 +1,13 @@
-//! The process's allocator: malloc, but for large disk buffers, which are mapped one by one, and for the [small blocks](crate::small_blocks) that shards keep.
+//! The global allocator: malloc, except that large disk buffers are mapped individually and shards cache
+//! [small blocks](crate::small_blocks).
 //!
-//! Disk buffers live in the cache for seconds or hours, requests for milliseconds. On one heap a full load mixes them, and what either kind gives back are
-//! holes that the other cannot use: a third of the process's memory was lost to that. Mapped, a disk buffer that is given back is the system's at once.
+//! Disk buffers stay in the cache for seconds or hours, while requests live for milliseconds. On a shared
+//! heap under full load, the resulting fragmentation wastes a third of the process's memory. A mapped buffer
+//! returns to the system as soon as it is freed.
 //!
-//! Almost at once: a few are kept for the next who wants one. The pages of a new mapping have to be found and cleared, and for a reader of cold data, who takes
-//! a buffer for each piece and lets go of it when it is sent, that took as much processor time as all the rest.
+//! A few freed mappings are cached for reuse, because the pages of a new mapping must be faulted in and
+//! zeroed. For cold reads, which allocate one buffer per read and free it after the send, that costs as much
+//! CPU time as everything else together.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -13,22 +16,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::small_blocks::Size;
 
-/// Disk buffers are known by their alignment, which every page size is a multiple of.
+/// The alignment that identifies disk buffers. Every page size is a multiple of it.
 const BUFFER_ALIGN: usize = 4096;
-/// Smaller ones are not worth a system call.
+/// Smaller buffers are not worth a system call.
 const MAPPED_BYTES_MIN: usize = 256 << 10;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// So much is kept at most, in so many blocks.
+/// Limits of the cache of freed mappings.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_BLOCKS_MAX: usize = 32;
 
-/// See the module.
+/// The global allocator: malloc, with separate paths for large disk buffers and small blocks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Allocator;
 
-/// Blocks of memory that are mapped and unused.
+/// Freed mappings that are available for reuse.
 struct Kept {
-    /// Address and size of each; none has the size 0.
+    /// The address and size of each mapping. Size 0 marks an empty slot.
     blocks: [(usize, usize); KEPT_BLOCKS_MAX],
     bytes: usize,
 }
@@ -40,21 +43,22 @@ impl Kept {
         Kept { blocks: [(0, 0); KEPT_BLOCKS_MAX], bytes: 0 }
     }
 
-    /// The address of a block of this size.
+    /// Removes a block of exactly this size and returns its address.
     fn take(&mut self, bytes: usize) -> Option<usize> {
         let block = self.blocks.iter_mut().find(|block| block.1 == bytes)?;
         self.bytes -= bytes;
         Some(std::mem::take(block).0)
     }
 
-    /// Takes out a block of another size than `bytes`. Those that an earlier workload has left would otherwise stay forever.
+    /// Evicts a block whose size differs from `bytes`. Blocks left by an earlier workload would otherwise
+    /// stay forever.
     fn take_other(&mut self, bytes: usize) -> Option<(usize, usize)> {
         let block = self.blocks.iter_mut().find(|block| block.1 > 0 && block.1 != bytes)?;
         self.bytes -= block.1;
         Some(std::mem::take(block))
     }
 
-    /// Keeps a block, if there is room for it.
+    /// Caches a block. Returns `false` if the cache is full.
     fn put(&mut self, address: usize, bytes: usize) -> bool {
         let room = self.blocks.iter_mut().find(|block| block.1 == 0);
         let Some(room) = room.filter(|_| self.bytes + bytes <= KEPT_BYTES_MAX) else { return false };
@@ -65,11 +69,11 @@ impl Kept {
 }
 
 fn kept() -> MutexGuard<'static, Kept> {
-    // Nothing in here panics.
+    // Nothing panics under this lock.
     KEPT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Gives all blocks that are kept back to the system.
+/// Unmaps all cached blocks.
 pub fn give_back() {
     let blocks = std::mem::replace(&mut *kept(), Kept::new()).blocks;
     for (address, bytes) in blocks.into_iter().filter(|block| block.1 > 0) {
@@ -77,8 +81,11 @@ pub fn give_back() {
     }
 }
 
-/// The heap of a thread grows by what is asked for, with a system call each time: for each small commit, until the cache is full. Asking for much more
-/// now and then, and giving that back untouched, leaves room for the next hundreds.
+/// Grows the thread's heap in large steps.
+///
+/// malloc extends it only by the requested size, which costs one system call per small commit until the cache
+/// is full. Periodically allocating a large block and freeing it untouched leaves space for hundreds of
+/// commits.
 fn grow_heap_ahead(bytes: usize) {
     const STEP_BYTES: usize = 1 << 20;
     thread_local! {
@@ -87,8 +94,8 @@ fn grow_heap_ahead(bytes: usize) {
     TAKEN_BYTES.set(TAKEN_BYTES.get() + bytes);
     if TAKEN_BYTES.get() >= STEP_BYTES {
         TAKEN_BYTES.set(0);
-        // With its alignment a buffer takes up to twice its size, and other things grow beside it.
-        // SAFETY: what malloc returns, also nothing, may be freed.
+        // Alignment can double a buffer's footprint, and other allocations grow too.
+        // SAFETY: any result of malloc, including null, may be freed.
         unsafe { libc::free(std::hint::black_box(libc::malloc(3 * STEP_BYTES))) };
     }
 }
@@ -97,7 +104,7 @@ fn is_mapped(layout: &Layout) -> bool {
     layout.align() == BUFFER_ALIGN && layout.size() >= MAPPED_BYTES_MIN
 }
 
-/// The size of the mapping for a layout: similar ones have the same, so that each can use what the other has left.
+/// Rounds the layout's size up to a size class, so that similar layouts can reuse each other's mappings.
 fn mapping_bytes(layout: &Layout) -> usize {
     layout.size().next_multiple_of(layout.size().next_power_of_two() / 16)
 }
@@ -110,32 +117,33 @@ fn map(bytes: usize) -> *mut u8 {
         return ptr::null_mut();
     }
     if bytes >= HUGE_PAGE_BYTES {
-        // SAFETY: advice for a mapping of our own. Without huge pages it fails, and changes nothing.
+        // SAFETY: the range is the mapping just created. Without huge pages the call fails and has no effect.
         unsafe { libc::madvise(mapped, bytes, libc::MADV_HUGEPAGE) };
     }
     mapped.cast()
 }
 
-/// `memory` is the start of a mapping of this size, which nobody uses any more.
+/// `memory` must be the start of an unused mapping of this size.
 fn unmap(memory: *mut u8, bytes: usize) {
-    // SAFETY: see above; all callers have it from `map`.
+    // SAFETY: all callers pass an unused mapping that `map` returned.
     unsafe { libc::munmap(memory.cast(), bytes) };
 }
 
-// SAFETY: `Size::of`, `is_mapped` and `mapping_bytes` depend on the layout alone, so memory goes back to where it came from. What is mapped is aligned to pages and nobody
-// else's: a block is either in use or kept. The default `realloc` copies by `alloc` and `dealloc`.
+// SAFETY: `SizeClass::for_layout`, `is_mapped` and `mapping_bytes` depend only on the layout, so memory is
+// freed by the path that allocated it. Mappings are page-aligned and never aliased: a block is either in use
+// or cached.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if let Some(size) = Size::of(&layout) {
-            // SAFETY: no size is 0.
+            // SAFETY: no size class has size 0.
             return size.take().unwrap_or_else(|| unsafe { System.alloc(size.layout()) });
         }
         if !is_mapped(&layout) {
             if layout.align() == BUFFER_ALIGN {
                 grow_heap_ahead(layout.size());
             }
-            // SAFETY: the caller keeps the contract of `alloc`.
+            // SAFETY: the caller upholds the contract of `alloc`.
             return unsafe { System.alloc(layout) };
         }
         let bytes = mapping_bytes(&layout);
@@ -148,7 +156,8 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         if let Some(size) = Size::of(&layout) {
-            // SAFETY: it was allocated with this size's layout, and the caller has done with it.
+            // SAFETY: the block was allocated with this size class's layout, and the caller no longer uses
+            // it.
             unsafe {
                 if !size.put(memory) {
                     System.dealloc(memory, size.layout());
@@ -157,7 +166,7 @@ unsafe impl GlobalAlloc for Allocator {
             return;
         }
         if !is_mapped(&layout) {
-            // SAFETY: the caller keeps the contract of `dealloc`.
+            // SAFETY: the caller upholds the contract of `dealloc`.
             return unsafe { System.dealloc(memory, layout) };
         }
         let bytes = mapping_bytes(&layout);
@@ -176,23 +185,24 @@ unsafe impl GlobalAlloc for Allocator {
             // A new mapping is zeroed.
             map(mapping_bytes(&layout))
         } else {
-            // SAFETY: the caller keeps the contract of `alloc_zeroed`.
+            // SAFETY: the caller upholds the contract of `alloc_zeroed`.
             unsafe { System.alloc_zeroed(Size::of(&layout).map_or(layout, Size::layout)) }
         }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_bytes: usize) -> *mut u8 {
-        // SAFETY: the caller has made sure that the new size is valid for this alignment.
+        // SAFETY: the caller guarantees that the new size is valid for this alignment.
         let new_layout = unsafe { Layout::from_size_align_unchecked(new_bytes, layout.align()) };
         let (size, new_size) = (Size::of(&layout), Size::of(&new_layout));
         if size.is_some() && size == new_size {
             return memory;
         }
         if size.or(new_size).is_none() && !is_mapped(&layout) && !is_mapped(&new_layout) {
-            // SAFETY: the caller keeps the contract of `realloc`.
+            // SAFETY: the caller upholds the contract of `realloc`.
             return unsafe { System.realloc(memory, layout, new_bytes) };
         }
-        // SAFETY: the caller keeps the contract of `realloc`; both blocks are at least as large as what is copied, and different.
+        // SAFETY: the caller upholds the contract of `realloc`. The blocks are distinct, and both cover the
+        // copied length.
         unsafe {
             let new = self.alloc(new_layout);
             if !new.is_null() {
@@ -213,7 +223,7 @@ mod tests {
         let layout = |bytes| Layout::from_size_align(bytes, BUFFER_ALIGN).expect("valid");
         assert!(!is_mapped(&Layout::from_size_align(1 << 20, 16).expect("valid")));
         for (from, to) in [(4096, 1 << 20), (1 << 20, 4096), (1 << 20, 2 << 20)] {
-            // SAFETY: each block is used within its size and given back once, with its layout.
+            // SAFETY: each block is accessed within its size and freed once, with its layout.
             unsafe {
                 let memory = Allocator.alloc(layout(from));
                 ptr::write_bytes(memory, 7, from);
@@ -234,9 +244,9 @@ mod tests {
         assert_eq!(kept.take(9 << 17), Some(2));
         assert_eq!(kept.take(9 << 17), None, "it is in use");
         let count = (3..).take_while(|address| kept.put(*address, 1 << 20)).count();
-        assert_eq!((count, kept.bytes), (15, KEPT_BYTES_MAX), "one was there before");
+        assert_eq!((count, kept.bytes), (15, KEPT_BYTES_MAX), "one block was already cached");
         assert_eq!((kept.take_other(1 << 20), kept.take_other(1 << 19)), (None, Some((1, 1 << 20))));
-        assert!(kept.put(1, 1 << 19), "a block of another size has made room");
+        assert!(kept.put(1, 1 << 19), "the eviction freed capacity");
         assert_eq!(kept.take(1 << 20).into_iter().len(), 1);
         let mut small = Kept::new();
         assert_eq!(
@@ -259,7 +269,7 @@ mod tests {
     #[test]
     fn what_has_to_be_zero_is() {
         let layout = Layout::from_size_align(1 << 20, BUFFER_ALIGN).expect("valid");
-        // SAFETY: each block is used within its size and given back once, with its layout.
+        // SAFETY: each block is accessed within its size and freed once, with its layout.
         unsafe {
             let memory = Allocator.alloc(layout);
             ptr::write_bytes(memory, 7, layout.size());

@@ -1,9 +1,10 @@
-//! Heavy work on idle-priority threads: it runs when no shard wants the core, and its result comes back as a message.
+//! A pool of idle-priority threads for long computations.
 //!
-//! A task that computes for long on a shard delays its neighbours until it yields; on a SCHED_IDLE thread of the same core it does not.
+//! A long computation on a shard delays the shard's other tasks until it yields. On a SCHED_IDLE thread, it
+//! runs only while no shard needs the core.
 //!
-//! Where the cores are never idle such a thread stands still, and what it does would never end. So a job that got next to no processor time makes
-//! the following ones run, for a while, on a thread of low but not idle priority (nice 10), which gets a tenth of a core or so.
+//! If the cores are never idle, such a thread starves. After a job has received almost no CPU time, later
+//! jobs therefore run for a while on a fallback thread with nice 10, which gets about a tenth of a core.
 
 use std::future::Future;
 use std::io;
@@ -22,17 +23,17 @@ struct Job {
 
 enum Work {
     Run(Box<dyn FnOnce() + Send>),
-    /// The thread that finds this ends.
+    /// Terminates the thread that receives it.
     Retire,
 }
 
-/// A job that takes at least this long and has had less than a quarter of a core meanwhile was starved.
+/// A job counts as starved if it takes at least this long and gets less than a quarter of a core.
 const STARVED_FROM: Duration = Duration::from_millis(50);
-/// How long the thread of low priority takes over.
+/// How long jobs go to the fallback thread after starvation is detected.
 const RELIEF: Duration = Duration::from_secs(3);
 const RELIEF_NICE: i32 = 10;
 
-/// A handle on the pool; the threads end when the last handle is dropped.
+/// A handle to the pool. The threads exit when the last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct Background {
     jobs: mpsc::Sender<Job>,
@@ -40,7 +41,7 @@ pub struct Background {
     pool: Arc<Pool>,
 }
 
-/// What the idle-priority threads share.
+/// State shared by the idle-priority threads.
 #[derive(Debug)]
 struct Pool {
     queue: Mutex<mpsc::Receiver<Job>>,
@@ -48,7 +49,7 @@ struct Pool {
     starved: Starved,
 }
 
-/// Until when jobs go to the thread of low priority.
+/// Tracks the deadline until which jobs go to the fallback thread.
 #[derive(Debug)]
 struct Starved {
     started: Instant,
@@ -76,7 +77,7 @@ fn was_starved(wall: Duration, cpu: Duration) -> bool {
 }
 
 impl Background {
-    /// Starts `threads` idle-priority threads, and one of low priority for when these are starved.
+    /// Starts `threads` idle-priority threads and the fallback thread.
     pub fn start(threads: usize) -> io::Result<Background> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let starved = Starved { started: Instant::now(), until_ms: AtomicU64::new(0) };
@@ -93,7 +94,8 @@ impl Background {
         Ok(background)
     }
 
-    /// Changes the number of idle-priority threads; one that is too many ends behind the jobs that wait now.
+    /// Changes the number of idle-priority threads. Surplus threads exit after the jobs that are already
+    /// queued.
     pub fn set_threads(&self, threads: usize) {
         if let Err(error) = self.try_set_threads(threads) {
             broker_log::warn!(%error, threads, "cannot start a background thread");
@@ -120,10 +122,10 @@ impl Background {
         self.jobs.send(job).expect("the queue lives as long as a handle does");
     }
 
-    /// Runs `job` on one of the threads. It runs to its end even if the result is not awaited.
+    /// Runs `job` on the pool. The job completes even if its result is not awaited.
     ///
     /// # Panics
-    /// The returned future panics if the job did: a broken invariant is not survived half-way.
+    /// The returned future panics if the job panicked, so that a broken invariant is not ignored.
     pub fn run<R, F>(&self, job: F) -> impl Future<Output = R> + use<R, F>
     where
         R: Send + 'static,
@@ -142,14 +144,14 @@ impl Background {
 }
 
 impl Pool {
-    /// The life of one idle-priority thread.
+    /// The main loop of an idle-priority thread.
     fn work(&self) {
         become_idle_priority();
         let mut free_since = Instant::now();
         loop {
             let job = self.queue.lock().expect("a job never runs under the lock").recv();
             let Ok(Job { sent, work: Work::Run(work) }) = job else { break };
-            // Waiting for the processor begins when there is a job and the thread has no other.
+            // Time spent queued behind this thread's previous job does not count as starvation.
             let (ready, cpu) = (sent.max(free_since), thread_cpu_time());
             work();
             free_since = Instant::now();
@@ -167,13 +169,12 @@ fn become_idle_priority() {
 }
 
 fn become_low_priority() {
-    // SAFETY: a plain call; process 0 is the calling thread on Linux.
+    // SAFETY: the call takes no pointers. On Linux, process 0 is the calling thread.
     if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, RELIEF_NICE) } != 0 {
         broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of a background thread");
     }
 }
 
-/// Processor time that the calling thread has had.
 fn thread_cpu_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a valid timespec.
@@ -191,8 +192,8 @@ mod tests {
     fn a_job_that_got_next_to_no_processor_time_was_starved() {
         let ms = Duration::from_millis;
         assert!(was_starved(ms(1000), ms(5)));
-        assert!(!was_starved(ms(1000), ms(900)), "it was at work");
-        assert!(!was_starved(ms(40), ms(1)), "a short delay is what idle priority means");
+        assert!(!was_starved(ms(1000), ms(900)), "the job was running");
+        assert!(!was_starved(ms(40), ms(1)), "a short delay is normal at idle priority");
         let starved = Starved { started: Instant::now(), until_ms: AtomicU64::new(0) };
         assert!(!starved.is_now());
         starved.note(ms(1000), ms(5));

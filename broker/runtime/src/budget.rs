@@ -1,5 +1,8 @@
-//! The memory budget of one shard: requests are charged before they are read and released when their last slice is dropped,
-//! on whatever thread that happens; what lies in the shard's receive buffers is not. When the budget is short, the shard stops reading sockets and TCP carries the back-pressure.
+//! The request memory budget of one shard.
+//!
+//! A request is charged before it is read, and released when its last slice is dropped, on any thread. Data
+//! in the shard's receive buffers is not charged. When the budget is exhausted, the shard stops reading from
+//! sockets and TCP applies backpressure.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A cheap handle on a shard's memory budget.
+/// A cheaply cloneable handle to a shard's memory budget.
 #[derive(Debug, Clone)]
 pub struct Budget {
     inner: Arc<Inner>,
@@ -20,22 +23,22 @@ struct Inner {
     /// One permit per byte; waiters are served in order.
     free: Arc<Semaphore>,
     total_bytes: u64,
-    /// For one request at a time.
+    /// A single permit, which lets one request at a time exceed the budget.
     overdraft: Arc<Semaphore>,
     waits: AtomicU64,
 }
 
-/// Bytes taken from a budget; dropping it, on any thread, gives them back.
+/// Bytes acquired from a budget. Dropping the permit, on any thread, releases them.
 #[derive(Debug)]
 pub struct Permit {
     permit: OwnedSemaphorePermit,
-    /// Bytes of other budgets that it was merged with.
+    /// Permits merged in from other budgets.
     others: Vec<OwnedSemaphorePermit>,
-    /// For the one that goes on when the budget is used up: see [`Budget::acquire_more`].
+    /// Held by the request that may exceed the budget; see [`Budget::acquire_more`].
     overdraft: Option<OwnedSemaphorePermit>,
 }
 
-/// Bytes that were already in use when they were noted; dropping it gives them back.
+/// Accounts for memory that is already allocated. Dropping the charge releases its bytes.
 #[derive(Debug)]
 pub struct Charge {
     free: Arc<Semaphore>,
@@ -43,7 +46,8 @@ pub struct Charge {
 }
 
 impl Permit {
-    /// Makes one permit of two. They may be of different budgets: half a request may have moved to another shard with its connection.
+    /// Merges `other` into this permit. Their budgets differ if a connection moved to another shard with a
+    /// partially read request.
     pub fn merge(&mut self, other: Permit) {
         if Arc::ptr_eq(self.permit.semaphore(), other.permit.semaphore()) {
             self.permit.merge(other.permit);
@@ -54,13 +58,13 @@ impl Permit {
         self.overdraft = self.overdraft.take().or(other.overdraft);
     }
 
-    /// Gives back what it holds of its own budget beyond `bytes`.
+    /// Releases all but `bytes` of this permit's own budget.
     pub fn at_most(mut self, bytes: usize) -> Self {
         drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
         self
     }
 
-    /// Whether its holder takes what it still needs without asking.
+    /// Whether the holder may allocate the rest of its request without acquiring more.
     #[inline]
     pub fn is_overdrawn(&self) -> bool {
         self.overdraft.is_some()
@@ -73,7 +77,7 @@ impl From<OwnedSemaphorePermit> for Permit {
     }
 }
 
-/// `memory` as bytes that keep `permit` until their last slice is dropped.
+/// Wraps `memory` in `Bytes` that hold `permit` until their last slice is dropped.
 pub fn charged<M, P>(memory: M, permit: P) -> Bytes
 where
     M: AsRef<[u8]> + Send + 'static,
@@ -92,26 +96,26 @@ where
 }
 
 impl Charge {
-    /// Notes that `bytes` more are in use: never waits, and takes at most what is free.
+    /// Charges `bytes` more, or as much as is available. Never waits.
     #[inline]
     pub fn grow(&mut self, bytes: usize) {
         self.bytes += self.free.forget_permits(bytes);
     }
 
-    /// Notes that `bytes` are in use by now; see [`Charge::grow`].
+    /// Raises the charge to `bytes`; see [`Charge::grow`].
     #[inline]
     pub fn grow_to(&mut self, bytes: usize) {
         self.grow(bytes.saturating_sub(self.bytes));
     }
 
-    /// Notes that `bytes` are in use from now on, be it more or less than before.
+    /// Raises or lowers the charge to `bytes`.
     #[inline]
     pub fn set(&mut self, bytes: usize) {
         self.grow_to(bytes);
         self.shrink_to(bytes);
     }
 
-    /// Gives back what is charged beyond `bytes`.
+    /// Releases the part of the charge that exceeds `bytes`.
     #[inline]
     pub fn shrink_to(&mut self, bytes: usize) {
         let surplus = self.bytes.saturating_sub(bytes);
@@ -123,7 +127,6 @@ impl Charge {
 }
 
 impl Budget {
-    /// A budget of `total_bytes`.
     pub fn new(total_bytes: u64) -> Self {
         let total_bytes = total_bytes.clamp(1, Semaphore::MAX_PERMITS as u64);
         let free = Arc::new(Semaphore::new(total_bytes as usize));
@@ -131,13 +134,13 @@ impl Budget {
         Budget { inner: Arc::new(Inner { free, total_bytes, overdraft, waits: AtomicU64::new(0) }) }
     }
 
-    /// Takes `bytes` if they are free and nobody waits.
+    /// Acquires `bytes` if they are available and there are no waiters.
     #[inline]
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
         self.inner.free.clone().try_acquire_many_owned(self.clamped(bytes)).ok().map(Permit::from)
     }
 
-    /// Waits for `bytes`, first come, first served. More than the whole budget counts as the whole budget.
+    /// Waits for `bytes`, in FIFO order. The amount is capped at the size of the budget.
     pub async fn acquire(&self, bytes: usize) -> Permit {
         if let Some(permit) = self.try_acquire(bytes) {
             return permit;
@@ -147,8 +150,10 @@ impl Budget {
         Permit::from(permit.expect("a budget is never closed"))
     }
 
-    /// Waits for `bytes` for a request that has some already. Such requests could use up the budget together and wait for each other for ever; so one of them
-    /// at a time, from when there is nothing for it until its permit is dropped, goes on beyond the budget: [`Permit::is_overdrawn`].
+    /// Waits for `bytes` on behalf of a request that already holds a permit.
+    ///
+    /// Such requests could exhaust the budget together and deadlock. One blocked request at a time may
+    /// therefore exceed the budget until its permit is dropped; see [`Permit::is_overdrawn`].
     pub async fn acquire_more(&self, bytes: usize) -> Permit {
         let within = pin!(self.acquire(bytes));
         let beyond = pin!(self.inner.overdraft.clone().acquire_owned());
@@ -157,18 +162,18 @@ impl Budget {
             Either::Right((overdraft, _)) => {
                 let nothing = self.inner.free.clone().try_acquire_many_owned(0);
                 let overdraft = Some(overdraft.expect("it is never closed"));
-                Permit { overdraft, ..Permit::from(nothing.expect("nothing is always free")) }
+                Permit { overdraft, ..Permit::from(nothing.expect("zero permits are always available")) }
             }
         }
     }
 
-    /// Whether `bytes` are free, and nobody waits for them.
+    /// Whether `bytes` can be acquired without waiting.
     #[inline]
     pub fn has(&self, bytes: usize) -> bool {
         self.inner.free.available_permits() >= bytes
     }
 
-    /// Nothing yet, to be grown by memory that is in use already, such as answers to be sent.
+    /// Returns an empty charge, for memory that is already allocated, such as unsent responses.
     #[inline]
     pub fn charge(&self) -> Charge {
         Charge { free: self.inner.free.clone(), bytes: 0 }
@@ -179,17 +184,15 @@ impl Budget {
         (bytes as u64).min(self.inner.total_bytes).min(u32::MAX.into()) as u32
     }
 
-    /// The size of the budget.
     pub fn total_bytes(&self) -> u64 {
         self.inner.total_bytes
     }
 
-    /// Bytes that are taken now.
     pub fn used_bytes(&self) -> u64 {
         self.inner.total_bytes - self.inner.free.available_permits() as u64
     }
 
-    /// How often somebody had to wait.
+    /// The number of acquisitions that had to wait.
     pub fn waits(&self) -> u64 {
         self.inner.waits.load(Ordering::Relaxed)
     }
@@ -215,7 +218,7 @@ mod tests {
         let mut waiting = Box::pin(budget.acquire(50));
         assert!(waiting.as_mut().now_or_never().is_none());
         std::thread::spawn(move || drop(first)).join().expect("joined");
-        drop(waiting.now_or_never().expect("let in"));
+        drop(waiting.now_or_never().expect("acquired"));
         assert_eq!((budget.used_bytes(), budget.waits()), (0, 1));
     }
 
@@ -243,12 +246,12 @@ mod tests {
         let budget = Budget::new(100);
         let mut held: Vec<Permit> = (0..2).map(|_| budget.try_acquire(50).expect("free")).collect();
         let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(budget.acquire_more(20))).collect();
-        let more = waiting[0].as_mut().now_or_never().expect("nobody else is beyond it");
+        let more = waiting[0].as_mut().now_or_never().expect("the overdraft is available");
         assert!(more.is_overdrawn() && waiting[1].as_mut().now_or_never().is_none());
         held[0].merge(more);
         assert!(held[0].is_overdrawn() && budget.used_bytes() == 100);
         held.remove(0);
-        let more = waiting[1].as_mut().now_or_never().expect("there is room now");
+        let more = waiting[1].as_mut().now_or_never().expect("the budget has capacity");
         assert!(!more.is_overdrawn());
         drop((held, more));
         assert_eq!(budget.used_bytes(), 0);

@@ -1,28 +1,28 @@
-//! What the control groups of this process allow it: memory and processor time, version 1 and 2.
+//! The memory and CPU limits of this process's cgroups, v1 and v2.
 //!
-//! A limit holds for everything below it, so the least one counts, from the process's own group up to the highest that is mounted here. In a container
-//! that is mostly its own group and no more: what is above it the container does not see. Which cores may be used (cpuset) needs no look at the groups: the
-//! kernel takes the others out of the affinity mask ([`crate::cores::allowed`]).
+//! A limit applies to all descendants, so the effective limit is the minimum from the process's own cgroup up
+//! to the highest mounted ancestor. A container usually sees only its own cgroup. cpusets need no handling
+//! here, because the kernel applies them to the affinity mask ([`crate::cores::allowed`]).
 
 use std::fs::read_to_string;
 use std::path::{Component, Path, PathBuf};
 
-/// Limits of control groups; none where there is no limit.
+/// Effective cgroup limits. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct GroupLimits {
-    /// Memory of all processes in the group.
+    /// The memory limit for all processes in the cgroup together.
     pub memory_bytes: Option<u64>,
-    /// Processor time as a number of cores: 1.5 is three seconds of work in two.
+    /// The CPU quota in cores: 1.5 allows three seconds of CPU time in two seconds.
     pub cpus: Option<f64>,
 }
 
 impl GroupLimits {
-    /// Those of this process.
     pub fn of_this_process() -> GroupLimits {
         GroupLimits::read(Path::new("/"))
     }
 
-    /// Those of the process whose `/proc` and groups are below `root`. What cannot be read or understood limits nothing.
+    /// Reads the limits from the `/proc` and cgroup files under `root`. Unreadable or malformed files are
+    /// ignored.
     fn read(root: &Path) -> GroupLimits {
         let proc = root.join("proc/self");
         let (Ok(groups), Ok(mounts)) =
@@ -40,24 +40,25 @@ impl GroupLimits {
         limits
     }
 
-    /// Takes the limits that the files in the directory of a group give, where they are lower.
+    /// Lowers the limits to those set in the cgroup directory `group`.
     fn lower(&mut self, group: &Path) {
         let text = |file: &str| read_to_string(group.join(file)).ok();
         let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
-        // Above `memory.high` the kernel holds the group's processes up. Version 1 also tells the least limit of the groups that cannot be seen from here.
+        // The kernel throttles processes above `memory.high`. v1 also reports the lowest limit of ancestors
+        // that are not visible here.
         let hierarchical = text("memory.stat").and_then(|stat| {
             stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
         });
         let memory =
             [number("memory.max"), number("memory.high"), number("memory.limit_in_bytes"), hierarchical];
-        // Version 1 has no word for "no limit" but a number that no machine has.
+        // v1 represents "unlimited" as a very large number.
         let memory = memory.into_iter().flatten().filter(|bytes| *bytes < NO_LIMIT_FROM_BYTES);
         self.memory_bytes = self.memory_bytes.into_iter().chain(memory).min();
 
         let quota = text("cpu.max").or_else(|| {
             Some(format!("{} {}", text("cpu.cfs_quota_us")?.trim(), text("cpu.cfs_period_us")?.trim()))
         });
-        // `max` and -1 are no limit.
+        // `max` and -1 mean unlimited.
         let cpus = quota.and_then(|quota| {
             let (quota, period) = quota.trim().split_once(' ')?;
             let (quota, period) = (quota.parse::<u64>().ok()?, period.parse::<u64>().ok()?);
@@ -93,17 +94,18 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// A mounted hierarchy of groups.
+/// A mounted cgroup hierarchy.
 struct Mount {
-    /// The group that is seen at the mount point.
+    /// The cgroup at the mount point.
     root: PathBuf,
     point: PathBuf,
-    /// None in version 2, which has them all.
+    /// `None` in v2, whose single hierarchy has all controllers.
     controllers: Option<Vec<String>>,
 }
 
 impl Mount {
-    /// Reads a line of `/proc/self/mountinfo`, as proc(5) describes it, if it is one of a hierarchy that has limits of interest.
+    /// Parses a line of `/proc/self/mountinfo` (see proc(5)). Returns `None` unless it is a hierarchy that
+    /// can limit memory or CPU.
     fn parse(line: &str) -> Option<Mount> {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(3);
@@ -123,8 +125,8 @@ impl Mount {
         Some(Mount { root, point, controllers })
     }
 
-    /// The directory of a group and those of the groups above it, as far as they are mounted. A group that the mount does not show, because
-    /// the process is in another namespace than who mounted it, is taken to be the one at the mount point.
+    /// Returns the directories of a cgroup and its mounted ancestors. If the cgroup is outside the mount,
+    /// because that was made in another namespace, the cgroup at the mount point is used.
     fn directories(&self, group: &str) -> Vec<PathBuf> {
         let group = Path::new(group);
         let below = group.strip_prefix(&self.root).unwrap_or(Path::new(""));
@@ -134,7 +136,7 @@ impl Mount {
     }
 }
 
-/// The kernel writes blanks and backslashes in paths as `\040` and the like.
+/// Decodes the octal escapes, such as `\040`, that the kernel uses for whitespace and backslashes in paths.
 fn unescaped(field: &str) -> PathBuf {
     let mut parts = field.split('\\');
     let mut text = parts.next().unwrap_or_default().to_owned();
@@ -160,12 +162,12 @@ mod tests {
 
     const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
 
-    /// A folder with these files, and what is read from it.
+    /// Reads the limits from a temporary directory that contains `files`.
     fn limits(files: &[(&str, &str)]) -> GroupLimits {
-        let root = tempfile::tempdir().expect("a temporary folder");
+        let root = tempfile::tempdir().expect("a temporary directory");
         for (name, content) in files {
             let path = root.path().join(name);
-            std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            std::fs::create_dir_all(path.parent().expect("a directory")).expect("created");
             std::fs::write(path, content).expect("written");
         }
         GroupLimits::read(root.path())

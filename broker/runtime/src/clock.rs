@@ -1,6 +1,7 @@
-//! The clocks, and which of them is for what. Nothing else in the broker asks for the time of day.
+//! The broker's clocks. No other module reads the wall clock.
 //!
-//! Deadlines go by [`monotonic_ms`]. [`wall_clock_ms`] is for what is stored or shown. What data is deleted by, the [`DeletionClock`] says.
+//! Deadlines use [`monotonic_ms`], stored and displayed timestamps use [`wall_clock_ms`], and time-based
+//! deletion uses the [`DeletionClock`].
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -12,14 +13,14 @@ use crate::metrics::Samples;
 
 const LOGGER: &str = "broker::runtime::clock";
 
-/// The clock that nobody sets, the same on all shards.
+/// Monotonic time, with the same origin on all shards.
 #[inline]
 pub fn monotonic_ms() -> MonotonicMs {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     MonotonicMs(i64::try_from(BEGAN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The time of day.
+/// Milliseconds since the Unix epoch.
 pub fn wall_clock_ms() -> WallClockMs {
     since_epoch(SystemTime::now())
 }
@@ -29,7 +30,7 @@ fn since_epoch(time: SystemTime) -> WallClockMs {
     WallClockMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Milliseconds since the machine was started, those included in which it was suspended.
+/// Milliseconds since boot, including time spent suspended.
 fn since_boot_ms() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a timespec that the call may fill.
@@ -38,7 +39,8 @@ fn since_boot_ms() -> i64 {
     time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
 }
 
-/// The wall clock as far as data is deleted by it, one for all shards: see [`ClockGuard`].
+/// The wall clock for time-based deletion, protected against jumps by a [`ClockGuard`]. All shards share one
+/// instance.
 #[derive(Debug)]
 pub struct DeletionClock {
     guard: Mutex<ClockGuard>,
@@ -47,7 +49,7 @@ pub struct DeletionClock {
 }
 
 impl DeletionClock {
-    /// Starts to watch the clocks; `last_written` is when this broker last wrote anything, if it ever has.
+    /// Starts monitoring the clocks. `last_written` is the time of this broker's last write, if any.
     pub fn new(proving_ms: i64, last_written: Option<SystemTime>) -> Self {
         let guard =
             ClockGuard::new(proving_ms, last_written.map(since_epoch), wall_clock_ms(), since_boot_ms());
@@ -68,7 +70,7 @@ impl DeletionClock {
         clock
     }
 
-    /// Looks at the clocks, and answers the time to delete by. To be called every second.
+    /// Samples the clocks and returns the time to use for deletion. Must be called every second.
     pub fn look(&self) -> ProvenWallClockMs {
         let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
         let (proven_ms, event) = guard.look(wall_clock_ms(), since_boot_ms());
@@ -93,12 +95,12 @@ impl DeletionClock {
         proven_ms
     }
 
-    /// The time to delete by when somebody last looked.
+    /// The result of the most recent `tick`.
     pub fn latest_ms(&self) -> ProvenWallClockMs {
         ProvenWallClockMs(self.latest_ms.load(Ordering::Relaxed))
     }
 
-    /// The time to delete by, unless the wall clock is in doubt.
+    /// Returns the time to use for deletion, or `None` while a clock jump is unconfirmed.
     pub fn settled_ms(&self) -> Option<ProvenWallClockMs> {
         let now_ms = self.look();
         (self.doubted_ms() == 0).then_some(now_ms)
@@ -108,7 +110,7 @@ impl DeletionClock {
         self.guard.lock().unwrap_or_else(PoisonError::into_inner).doubted_ms()
     }
 
-    /// Adds what is counted.
+    /// Adds the clock's metrics to `samples`.
     pub fn collect(&self, samples: &mut Samples) {
         samples.counter(
             "broker_clock_jumps_total",

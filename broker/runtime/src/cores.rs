@@ -1,4 +1,4 @@
-//! The machine's cores, and those that this process may use.
+//! CPU core counts and affinity.
 
 use std::io;
 

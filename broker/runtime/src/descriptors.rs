@@ -1,59 +1,61 @@
-//! How the file descriptors that the process may have are shared out.
+//! Divides the process's file descriptor limit between clients and the broker's own use.
 //!
-//! Clients can take all there are; then a segment could not be opened, and nothing be made durable any more. So the journal, the segments, links between nodes
-//! and the admin port have their share first. The kernel gives the lowest number that is free; if no client keeps one from the reserve's first number on, all
-//! of these are there for the others, whatever numbers these have already. Nothing has to be counted.
+//! If clients took all descriptors, segments could not be opened and nothing could be made durable. A range
+//! of high descriptor numbers is therefore reserved for the journal, segments, links and the admin port. The
+//! kernel always assigns the lowest free number, so it is enough to reject clients whose descriptor falls in
+//! that range. No counting is needed.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// Rings, sockets and wakers of each shard, and what the process has besides. They are there before clients come.
+/// Descriptors that are opened before any client connects: each shard's rings, sockets and eventfds, and
+/// those of the process.
 const FIXED_OF_SHARD: u64 = 16;
 const FIXED_OF_PROCESS: u64 = 16;
-/// What compaction has open, threads that look into directories, connections that are closed as soon as they are accepted, and the like.
+/// Short-lived descriptors: compaction, directory scans, connections that are closed right after being
+/// accepted, and so on.
 const PASSING_OF_SHARD: u64 = 16;
 /// Connections to the admin port that may use the reserve.
 pub const ADMIN_RESERVED: usize = 16;
-/// Links to other nodes, and attempts to open one, that may use the reserve, for each shard.
+/// Links per shard, including connection attempts, that may use the reserve.
 pub const LINKS_RESERVED: usize = 48;
-/// A store with few segments whose journal stays small gets by with so many.
+/// Enough for a store with few segments and a small journal.
 const LEAST_OF_SHARD: u64 = 36;
-/// Without so many clients a broker is of no use.
+/// The minimum number of client connections for a usable broker.
 const CLIENTS_MIN: u64 = 16;
 
-/// Segment files that a store keeps open, with few descriptors and with many.
+/// Bounds of the number of segment files that a store keeps open.
 const SEGMENTS_MIN: u64 = 16;
 const SEGMENTS_MAX: u64 = 512;
-/// Of what is left beyond the least, each shard's store keeps one of so many open.
+/// The stores together use this fraction (1/n) of the spare descriptors for open segments.
 const SEGMENTS_SHARE: u64 = 8;
 
-/// What is known of the broker before it starts.
+/// The settings that determine how many descriptors the broker needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Needs {
-    /// How many shards there are.
     pub shards: u64,
-    /// Most files in the ring of each shard's journal.
+    /// The maximum number of files in each shard's journal.
     pub journal_files: u64,
-    /// Whether there are other nodes.
     pub is_in_cluster: bool,
 }
 
-/// Who gets what.
+/// The division of the descriptor limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descriptors {
-    /// The first one that no client may keep.
+    /// The lowest descriptor number that is unavailable to clients.
     reserved_from: u64,
     /// Segment files that each shard's store keeps open.
     pub shard_segments: usize,
-    /// About how many clients there can be.
+    /// The approximate maximum number of client connections.
     pub clients: u64,
 }
 
 impl Descriptors {
-    /// Shares out `limit` descriptors; the error is a paragraph for the operator.
+    /// Divides `limit` descriptors. The error is a message for the operator.
     pub fn share_out(limit: u64, needs: Needs) -> Result<Descriptors, String> {
         let links = if needs.is_in_cluster { LINKS_RESERVED as u64 } else { 0 };
-        // A journal's file is open twice. Whoever writes to segments may have as many files open for a moment as are kept open: see `StoreConfig::logs_at_once`.
+        // Each journal file is open twice. Segment writers may briefly open as many files again as the store
+        // keeps open; see `StoreConfig::logs_at_once`.
         let reserved = |segments: u64| {
             let of_shard = 2 * needs.journal_files + 2 * segments + PASSING_OF_SHARD + links;
             needs.shards * of_shard + ADMIN_RESERVED as u64
@@ -69,22 +71,22 @@ impl Descriptors {
         }
         let left = (limit - fixed).saturating_sub(reserved(SEGMENTS_MIN) + CLIENTS_MIN);
         let segments = (SEGMENTS_MIN + left / SEGMENTS_SHARE / needs.shards).min(SEGMENTS_MAX);
-        // Where there are not enough for everybody, clients get a few.
+        // Clients get their minimum even if that shrinks the reserve.
         let clients = (limit - fixed).saturating_sub(reserved(segments)).max(CLIENTS_MIN);
         Ok(Descriptors { reserved_from: fixed + clients, shard_segments: segments as usize, clients })
     }
 
-    /// From now on this is what [`is_reserved`] goes by.
+    /// Makes [`is_reserved`] use this budget.
     pub fn enforce(&self) {
         let from = RawFd::try_from(self.reserved_from).unwrap_or(RawFd::MAX);
         RESERVED_FROM.store(from, Ordering::Relaxed);
     }
 }
 
-/// The limit is one of the process, so this is, too.
+/// Global, because the descriptor limit is per process.
 static RESERVED_FROM: AtomicI32 = AtomicI32::new(RawFd::MAX);
 
-/// Whether the descriptor is one of those that clients must not keep.
+/// Whether the descriptor is in the range that is unavailable to clients.
 pub fn is_reserved(descriptor: &impl AsRawFd) -> bool {
     descriptor.as_raw_fd() >= RESERVED_FROM.load(Ordering::Relaxed)
 }

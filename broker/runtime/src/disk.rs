@@ -1,4 +1,5 @@
-//! A shard's disk: its reads, writes and syncs go through the shard's ring, everything else through glommio. Each operation is work in flight for the guard.
+//! A shard's disk. Reads, writes and syncs use the shard's ring, and other operations use glommio. The
+//! liveness guard counts each operation as work in flight.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, FileRing, 
 use crate::guard::Pulse;
 use crate::reactor::turns::{self, Turns, with_glommio};
 
-/// The disk for data below `data_dir`, on this thread's executor; see [`DirectDisk::new`].
+/// Opens the disk for `data_dir` on this thread's executor; see [`DirectDisk::new`].
 pub async fn open(
     data_dir: &Path,
     max_free_buffer_bytes: usize,

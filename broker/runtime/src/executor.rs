@@ -1,14 +1,14 @@
-//! One pinned executor per shard. The options here are the cures for glommio's traps; see each comment.
+//! One pinned executor per shard, configured to work around glommio's pitfalls.
 //!
-//! # What bounds a record that comes alone
-//! The shard sleeps before such a record and wakes twice for it: when the request is there, and when the commit is on
-//! disk. The disk's write and flush, and to wake cores, take most of that time. The broker's own code takes little.
+//! # Latency of a single record
+//! An idle shard wakes twice for a record: when the request arrives and when the commit is durable. The disk
+//! write, the flush and these wakeups dominate the latency, not the broker's own code.
 //!
-//! Tried, without gain:
-//! - A shard that spins instead of sleeping keeps the core from the kernel's workers that complete a synced write: 6 ms
-//!   instead of 0.4. So [`ExecutorOptions::spin_before_park`] is zero unless somebody asks for more.
-//! - Scheduler slices of 0.1 ms for the shards, together with the ring's workers held on the shard's core, change
-//!   neither the median nor the tail.
+//! These alternatives do not help:
+//! - Spinning instead of sleeping starves the kernel workers that complete a synced write, which then takes 6
+//!   ms instead of 0.4. [`ExecutorOptions::spin_before_park`] therefore defaults to zero.
+//! - Scheduler slices of 0.1 ms for the shards, with the ring's workers pinned to the shard's core, change
+//!   neither median nor tail latency.
 
 use std::future::Future;
 use std::io;
@@ -33,7 +33,7 @@ pub enum EventLoop {
 }
 
 impl EventLoop {
-    /// That of this thread's executor.
+    /// The kind that this thread's executor uses.
     pub fn current() -> EventLoop {
         if turns::current().ring.is_io_uring() { EventLoop::IoUring } else { EventLoop::Epoll }
     }
@@ -47,7 +47,7 @@ impl EventLoop {
     }
 }
 
-/// What differs between executors; everything else is decided here.
+/// The per-executor settings.
 #[derive(Debug, Clone)]
 pub struct ExecutorOptions {
     /// The core to pin to; `None` leaves the thread to the scheduler (tests).
@@ -58,24 +58,28 @@ pub struct ExecutorOptions {
     pub event_loop: EventLoop,
     /// Whether to use epoll if io_uring cannot be set up. All rings of a user share one locked memory limit.
     pub may_fall_back: bool,
-    /// How long to spin before sleeping; zero sleeps at once.
+    /// How long to spin before sleeping. Zero disables spinning.
     pub spin_before_park: Duration,
     /// See `PREEMPT_TIMER`.
     pub preempt_timer: Duration,
-    /// Whether the ring uses what Linux has from 6.1 on, where it can. Without it tests see what older kernels do.
+    /// Whether the ring uses `IORING_SETUP_DEFER_TASKRUN` where available (Linux 6.1). Tests disable it to
+    /// cover older kernels.
     pub defers_results: bool,
 }
 
-/// The executor-wide preemption timer. glommio takes "preempted before anything ran" for "nothing to run" and parks although work is
-/// ready. With a timer of 5 µs that happens within seconds; with 1 ms it happens several times a minute where other processes compete for
-/// the core, because whoever is descheduled for longer than the timer finds it expired. A shard's tasks are short and yield by themselves,
-/// so they need no shorter one than what makes this rare.
+/// The executor-wide preemption timer.
+///
+/// glommio mistakes "preempted before anything ran" for "nothing to run", and parks although tasks are ready.
+/// With a timer of 5 µs, that happens within seconds. With 1 ms, it happens several times a minute on a
+/// contended core, whenever the thread is descheduled for longer than the timer. A shard's tasks are short
+/// and yield voluntarily, so the timer can be long enough to make this rare.
 pub const PREEMPT_TIMER: Duration = Duration::from_millis(10);
 
-/// The guard knows of a shard's work only what it is told. Whatever else sleeps with work at hand goes on at one of these beats.
+/// Periodic wakeups that resume ready tasks whose work the liveness guard does not track.
 const HEARTBEATS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7)];
 
-/// Pinned three times per executor, and ours are pools of their own: the smallest that glommio takes is enough.
+/// The minimum that glommio accepts. It locks this amount three times per executor, and the broker has its
+/// own buffer pools.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 
 impl Default for ExecutorOptions {
@@ -92,8 +96,10 @@ impl Default for ExecutorOptions {
     }
 }
 
-/// Starts a thread with an executor and runs the future that `start` makes on it. Task queues with `Latency` requirements must not be created
-/// on it: they preempt so often that glommio parks with work at hand.
+/// Starts an executor thread and runs the future returned by `start` on it.
+///
+/// Do not create task queues with `Latency` requirements on it: they preempt so often that glommio parks with
+/// ready tasks.
 pub fn spawn_executor<G, F, T>(options: ExecutorOptions, start: G) -> io::Result<ExecutorThread<T>>
 where
     G: FnOnce() -> F + Send + 'static,
@@ -139,7 +145,8 @@ pub fn block_on<F: Future + 'static>(future: F) -> io::Result<F::Output> {
         .expect("only glommio suspends the event loop"))
 }
 
-/// glommio's blocking thread panics if an operation completes after its executor is dropped. There is one such thread, and it works in order.
+/// glommio's blocking thread panics if an operation completes after its executor is dropped. There is one
+/// such thread, and it works in order.
 async fn drain_blocking_thread() {
     glommio::executor().spawn_blocking(|| ()).await;
 }

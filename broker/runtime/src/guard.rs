@@ -1,12 +1,13 @@
-//! The liveness guard: a plain thread that wakes a shard which sleeps although it has work.
+//! The liveness guard: a watchdog thread that wakes shards that are parked with work pending.
 //!
-//! glommio can park with ready tasks at hand (see [`crate::executor::PREEMPT_TIMER`]); a wake from outside makes it look again. The guard wakes a
-//! shard that has requests in flight or messages in its inbox and has made no turn for a while, less and less often if that changes nothing, because a request may
-//! rightly wait (a parked fetch). Starting and stopping are work, too, and so are disk operations, whoever waits for them: recovery, the journal,
-//! the flusher. A shard without work is left alone, so an idle broker stays idle.
+//! glommio can park while tasks are ready (see [`crate::executor::PREEMPT_TIMER`]), and an external wakeup
+//! makes it check again. The guard wakes a shard that has work in flight or messages in its inbox but makes
+//! no progress. It backs off if that has no effect, because a request may be waiting legitimately, as a
+//! delayed fetch does. Startup, shutdown and all disk operations (recovery, the journal, the flusher) also
+//! count as work. Shards without work are never woken, so an idle broker stays idle.
 //!
-//! A wake is a message to a task, and counts for nothing if glommio parks before it runs that task; then the shard has no task left that could be
-//! woken. So the guard interrupts the shard's wait with a signal, too (see [`crate::nudge`]).
+//! Waking a task has no effect if glommio parks before running it, and that task cannot be woken again. The
+//! guard therefore also interrupts the shard's wait with a signal (see [`crate::interrupt`]).
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -22,14 +23,14 @@ use futures::task::AtomicWaker;
 use crate::inbox::InboxSignal;
 use crate::nudge::{self, NudgedThread};
 
-/// How often the guard looks while some shard makes turns or has work in flight.
+/// The check interval while any shard makes progress or has work in flight.
 const TICK: Duration = Duration::from_millis(5);
-/// How often it looks while all shards are idle.
+/// The check interval while all shards are idle.
 const IDLE_TICK: Duration = Duration::from_millis(50);
-/// A shard that waking does not move is woken again after at most so many ticks.
+/// The maximum backoff between wakeups of a stalled shard.
 const BACK_OFF_TICKS_MAX: u32 = 40;
 
-/// One shard's signs of life, written by the shard and read by the guard.
+/// The liveness state of one shard, updated by the shard and monitored by the guard.
 #[derive(Debug, Default)]
 pub struct Pulse {
     turns: AtomicU64,
@@ -42,30 +43,30 @@ pub struct Pulse {
     thread: NudgedThread,
 }
 
-/// Work in flight on this shard; dropping it ends it.
+/// Marks work as in flight on this shard until it is dropped.
 #[derive(Debug)]
 pub struct InFlight {
     pulse: Arc<Pulse>,
-    /// Only the shard's own thread counts.
+    /// Makes the type `!Sync`: only the shard's thread updates the count.
     _home: PhantomData<Cell<()>>,
 }
 
 impl Pulse {
-    /// Notes that a task of the shard has been run.
+    /// Records that a task of the shard has run.
     #[inline]
     pub fn turn(&self) {
         // Only the shard's thread writes.
         self.turns.store(self.turns.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
 
-    /// Notes that the shard owes somebody a result until the returned value is dropped.
+    /// Counts work as in flight until the returned value is dropped.
     #[inline]
     pub fn begin(self: &Arc<Self>) -> InFlight {
         self.begun();
         InFlight { pulse: self.clone(), _home: PhantomData }
     }
 
-    /// As [`Pulse::begin`], until [`Pulse::ended`] is called.
+    /// Like [`Pulse::begin_work`], but must be paired with [`Pulse::work_finished`].
     #[inline]
     pub(super) fn begun(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
@@ -87,18 +88,18 @@ impl Pulse {
         .await;
     }
 
-    /// Asks the shard for a sign of life; [`Pulse::answers`] grows once it has given it.
+    /// Pings the shard. [`Pulse::pongs`] increases when it responds.
     pub fn ask(&self) {
         self.waker.wake();
     }
 
-    /// Wakes the shard by every means there is: one of them may get lost.
+    /// Wakes the shard with both its waker and a signal, because either can be lost.
     pub fn wake(&self) {
         self.waker.wake();
         self.thread.nudge();
     }
 
-    /// How other shards make this one look into its inbox.
+    /// The signal that notifies this shard of new mesh messages.
     #[inline]
     pub fn inbox(&self) -> &InboxSignal {
         &self.inbox
@@ -108,12 +109,12 @@ impl Pulse {
         self.in_flight() > 0 || self.inbox.is_raised()
     }
 
-    /// Signs of life given.
+    /// The number of times that the shard has responded to a ping or wakeup.
     pub fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
 
-    /// Tasks run.
+    /// The number of calls to `record_progress`.
     pub fn turns(&self) -> u64 {
         self.turns.load(Ordering::Relaxed)
     }
@@ -128,7 +129,8 @@ impl Pulse {
         self.wakes.load(Ordering::Relaxed)
     }
 
-    /// How often work went on right after the guard had woken the shard: an upper bound of glommio's lost wakes.
+    /// How often the shard made progress right after the guard woke it: an upper bound on glommio's lost
+    /// wakeups.
     pub fn guard_rescues(&self) -> u64 {
         self.rescues.load(Ordering::Relaxed)
     }
@@ -149,7 +151,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Starts to watch over the shards.
+    /// Starts monitoring the shards.
     pub fn start(pulses: Vec<Arc<Pulse>>) -> std::io::Result<Guard> {
         nudge::install()?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -171,7 +173,7 @@ impl Drop for Guard {
     }
 }
 
-/// What the guard remembers of one shard.
+/// The guard's state for one shard.
 #[derive(Default)]
 struct Watched {
     turns: u64,
@@ -181,7 +183,7 @@ struct Watched {
 }
 
 impl Watched {
-    /// One look at the shard; says whether to wake it.
+    /// Checks the shard's progress, and returns whether to wake it.
     fn tick(&mut self, pulse: &Pulse) -> bool {
         let turns = pulse.turns();
         let moved = std::mem::replace(&mut self.turns, turns) != turns;
@@ -230,17 +232,17 @@ mod tests {
         let mut watched = Watched::default();
         pulse.turn();
         let work = pulse.begin();
-        assert!(!watched.tick(&pulse), "it has just made a turn");
+        assert!(!watched.tick(&pulse), "the shard just made progress");
         let woken: Vec<u32> = (0..30).filter(|_| watched.tick(&pulse)).collect();
         assert_eq!(woken, [0, 2, 5, 10, 19]);
         pulse.turn();
         assert!(!watched.tick(&pulse));
-        assert!(watched.tick(&pulse), "after a turn the guard is quick again");
+        assert!(watched.tick(&pulse), "progress resets the backoff");
         drop(work);
         pulse.inbox().raise();
         assert!(!watched.tick(&pulse) || watched.woken);
-        assert!((0..50).any(|_| watched.tick(&pulse)), "a message that nobody looks at is work");
+        assert!((0..50).any(|_| watched.tick(&pulse)), "an unread message counts as work");
         let pulse = Pulse::default();
-        assert!((0..100).all(|_| !watched.tick(&pulse)), "an idle shard is left alone");
+        assert!((0..100).all(|_| !watched.tick(&pulse)), "an idle shard is not woken");
     }
 }

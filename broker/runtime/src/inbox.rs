@@ -1,4 +1,5 @@
-//! How other shards make this one look into its inbox. A sender wakes the receiver only when that has said that it waits.
+//! Notifies a shard of new messages in its inbox. A sender wakes the receiver only if it has registered a
+//! waker.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,17 +7,17 @@ use std::task::Poll;
 
 use futures::task::AtomicWaker;
 
-/// What the senders and the receiver know.
+/// The notification state shared by the senders and the receiver.
 #[derive(Debug, Default)]
 pub struct InboxSignal {
-    /// Something has been put in since the receiver last looked.
+    /// Whether a message was queued since the receiver last checked.
     waiting: AtomicBool,
     receiver: AtomicWaker,
     wakes: AtomicU64,
 }
 
 impl InboxSignal {
-    /// Says that something has been put into the inbox.
+    /// Signals that a message was queued.
     #[inline]
     pub fn raise(&self) {
         self.waiting.store(true, Ordering::SeqCst);
@@ -26,21 +27,21 @@ impl InboxSignal {
         }
     }
 
-    /// How often a message found the receiver waiting: each time costs its sender a system call and the receiver a wake-up.
+    /// How often a sender had to wake the receiver, at the cost of a system call and a wakeup.
     pub fn wakes(&self) -> u64 {
         self.wakes.load(Ordering::Relaxed)
     }
 
-    /// Whether something waits that the receiver has not looked at.
+    /// Whether a notification is pending.
     #[inline]
     pub fn is_raised(&self) -> bool {
         self.waiting.load(Ordering::SeqCst)
     }
 
-    /// Ends once something may have been put into the inbox since the last time. For the one receiver.
+    /// Waits for a notification and consumes it. Only the single receiver may call this.
     pub async fn raised(&self) {
         poll_fn(|cx| {
-            // First registered, then looked again: a sender either sees the one or is seen by the other.
+            // Check again after registering: either the sender sees the waker, or the receiver sees the flag.
             if !self.is_raised() {
                 self.receiver.register(cx.waker());
             }

@@ -1,7 +1,8 @@
-//! Executors that are sure to start.
+//! Reliable startup of executors.
 //!
-//! A thread that is descheduled for longer than the preemption timer between an executor's first look at its ring and its first task makes glommio park
-//! before anything has run (see `run_task_queues`): no task is there yet that a timer or a message could wake, so only a signal helps.
+//! If a thread is descheduled for longer than the preemption timer between the executor's first poll of its
+//! ring and its first task, glommio parks before anything has run (see `run_task_queues`). No task exists yet
+//! for a timer or a message to wake, so only a signal helps.
 
 use std::future::Future;
 use std::io;
@@ -14,7 +15,7 @@ use glommio::{GlommioError, LocalExecutorBuilder};
 
 use crate::nudge::{self, NudgedThread};
 
-/// How often an executor that has not begun is nudged.
+/// The interval at which an executor is interrupted until it has started.
 const NUDGE_PERIOD: Duration = Duration::from_millis(5);
 
 /// A thread that runs an executor.
@@ -22,13 +23,14 @@ const NUDGE_PERIOD: Duration = Duration::from_millis(5);
 pub struct ExecutorThread<T>(JoinHandle<io::Result<T>>);
 
 impl<T> ExecutorThread<T> {
-    /// Waits for its end: what its future came to, or why there is nothing of the kind.
+    /// Waits for the thread to exit, and returns the output of its future.
     pub fn join(self) -> io::Result<T> {
         self.0.join().unwrap_or_else(|_| Err(io::Error::other("the executor thread panicked")))
     }
 }
 
-/// Starts a thread for `executor`, which calls its argument once it is running. An error before that is returned here, and not by `join`.
+/// Starts a thread for `executor`, which calls its argument once it is running. An error before that is
+/// returned here, and not by `join`.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     executor: impl FnOnce(&dyn Fn()) -> io::Result<T> + Send + 'static,
@@ -55,8 +57,9 @@ pub fn run<T>(builder: LocalExecutorBuilder, future: impl Future<Output = T>) ->
     }))
 }
 
-/// Wakes this thread's executor in each of the periods for as long as it runs. What sleeps although it is ready goes on at the next beat, unless that beat's
-/// own task is what sleeps, whose timer is then no more; so there should be slower beats, whose timers are still to come.
+/// Wakes this thread's executor at each of the given periods, which resumes ready tasks after a lost wakeup.
+/// If the lost wakeup is a heartbeat's own, its timer is not rearmed, so a slower heartbeat is needed as a
+/// backup.
 pub fn beat(periods: impl IntoIterator<Item = Duration>) {
     for period in periods {
         glommio::spawn_local(async move {
@@ -68,7 +71,7 @@ pub fn beat(periods: impl IntoIterator<Item = Duration>) {
     }
 }
 
-/// Nudges the thread that made it until it is dropped.
+/// Periodically interrupts the thread that created it, until it is dropped.
 struct Starter {
     has_begun: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -110,7 +113,8 @@ mod tests {
 
     #[test]
     fn an_executor_that_is_preempted_before_its_first_task_starts_all_the_same() {
-        // A timer that has often expired by then: without the nudge some of these never begin.
+        // This timer often expires before the first task. Without the signal, some of these executors never
+        // start.
         for _ in 0..50 {
             let builder = LocalExecutorBuilder::new(Placement::Unbound)
                 .preempt_timer(Duration::from_micros(20))

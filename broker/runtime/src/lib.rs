@@ -1,11 +1,15 @@
-//! What a shard runs on: glommio, and an io_uring ring of its own beside it, or epoll as a fallback. No other crate of the broker uses glommio's executor.
+//! The runtime of a shard: glommio plus a separate io_uring ring, or epoll as a fallback. No other crate of
+//! the broker uses glommio's executor.
 //!
-//! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `nudge`: wake one that sleeps with work pending;
+//! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `interrupt`:
+//!   wake an executor that parks with work pending;
 //! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
-//! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at startup;
-//! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: their numbers;
+//! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at
+//!   startup;
+//! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: shard ids;
 //! - `background`: long computations on idle-priority threads;
-//! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in flight;
+//! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in
+//!   flight;
 //! - `cores`, `cgroup`, `limits`, `descriptors`: the resources that the process may use;
 //! - `clock`: monotonic time and the wall clock;
 //! - `metrics`: counters, histograms and the Prometheus text format;
@@ -52,7 +56,8 @@ pub use recent::RecentMap;
 pub use task::{join_all, sleep, spawn, spawn_boxed, spawn_task, timeout, wait_for_next_poll, yield_now};
 pub use tcp::{TcpListener, TcpStream};
 
-/// Makes every panic end the process: a broken invariant on one shard is not survived by the others. Call it first thing in `main`.
+/// Makes every panic abort the process, so that no shard outlives a broken invariant on another. Call it at
+/// the start of `main`.
 pub fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -61,9 +66,9 @@ pub fn abort_on_panic() {
     }));
 }
 
-/// Uniform bits from the system's generator.
+/// Returns uniformly distributed bits from the system's random number generator.
 pub fn random_bits() -> u64 {
-    // The six fixed bits of a version 4 UUID meet random ones.
+    // The rotation XORs the six fixed bits of a version 4 UUID with random ones.
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high.rotate_left(20) ^ low
 }

@@ -1,10 +1,10 @@
-//! Limits that the system sets for the process: soft ones are raised as far as the hard ones allow.
+//! Resource limits of the process. Soft limits are raised to the hard limits.
 
 use std::io;
 use std::sync::Mutex;
 use std::thread::Builder;
 
-/// Raises the soft limit (`RLIMIT_…`) to the hard one; returns what is in force.
+/// Raises the soft limit (`RLIMIT_…`) to the hard limit, and returns the effective limit.
 pub fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a valid rlimit that the kernel fills.
@@ -21,16 +21,17 @@ pub fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// How many files the process has open, and how many it may have.
+/// Returns the number of open files and the limit.
 pub fn open_files() -> (u64, u64) {
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64);
     (open, raise(libc::RLIMIT_NOFILE).unwrap_or(0))
 }
 
-/// What a segment may have at most: `segment.bytes` is a positive `int`.
+/// The maximum segment size: `segment.bytes` is a positive `int`.
 const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// Checks that files may be as large as they can get. To write beyond the limit would end the process.
+/// Checks that the file size limit allows the largest segment and journal files. A write beyond the limit
+/// would kill the process.
 pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
     let needed = journal_file_bytes.max(SEGMENT_BYTES_MAX);
     match raise(libc::RLIMIT_FSIZE) {
@@ -42,11 +43,13 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), String> {
     }
 }
 
-/// Threads of the process, and of each shard: its own, and either its helper and one that is there while it starts, or three I/O threads.
+/// Threads needed per process and per shard. A shard has its executor thread, and either glommio's blocking
+/// thread and the startup watchdog, or three I/O threads.
 const THREADS: usize = 8;
 const THREADS_OF_SHARD: usize = 4;
 
-/// Checks that there may be as many threads as the shards need, by starting them for a moment. glommio panics if it gets none.
+/// Checks the thread limit by briefly starting as many threads as the shards need. glommio panics if it
+/// cannot start a thread.
 pub fn check_threads(shards: usize) -> io::Result<()> {
     let gate = Mutex::new(());
     std::thread::scope(|scope| {

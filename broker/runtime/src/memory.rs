@@ -1,19 +1,20 @@
-//! The allocator's set-up, and how much memory there is.
+//! Allocator tuning, heap trimming and memory statistics.
 
 use std::time::Duration;
 
 use crate::cgroup::GroupLimits;
 
-/// How often the resident set is checked: far from the limit, near it, and at the least when nothing can be given back. Under load it grows by tens of
-/// megabytes within the first interval.
+/// Intervals between checks of the resident set size: far below the limit, near it, and the maximum backoff
+/// while trimming frees nothing. Under load, the resident set grows by tens of megabytes within
+/// `WATCH_INTERVAL`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(25);
 const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// Giving back is of use if that was at least this part of the memory allowed.
+/// A trim counts as effective if it frees at least this fraction (1/n) of the limit.
 const USEFUL_SHARE: u64 = 32;
 
-/// Large frames are allocated and freed all the time. By default the C library maps each anew and the kernel zeroes its pages; kept on the
-/// heap, they are reused. Call it once, first thing in `main`.
+/// Makes malloc reuse large frames on the heap. By default it maps each one anew, and the kernel zeroes its
+/// pages. Call it once, at the start of `main`.
 pub fn tune_allocator() {
     // SAFETY: mallopt only sets parameters of the allocator; no other thread runs yet.
     unsafe {
@@ -22,8 +23,10 @@ pub fn tune_allocator() {
     }
 }
 
-/// Gives back what the allocator keeps without use whenever the process takes more than `memory_bytes`. What is in use is bounded elsewhere; but after
-/// a peak of one kind of memory, holes in it cannot serve a peak of another kind. Starts a thread for the life of the process.
+/// Starts a permanent thread that trims the heap whenever the resident set exceeds `memory_bytes`.
+///
+/// Live memory is bounded elsewhere, but the fragments left by a peak of one kind of allocation cannot serve
+/// a peak of another kind.
 pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
     let watch = move || {
         let mut pause = WATCH_INTERVAL;
@@ -35,7 +38,7 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
                 continue;
             }
             trim();
-            // While it is of no use it is tried less and less often.
+            // Back off while trimming is ineffective.
             let is_of_use = before.saturating_sub(resident_bytes()) >= memory_bytes / USEFUL_SHARE;
             pause = if is_of_use { WATCH_INTERVAL_MIN } else { (pause * 2).min(WATCH_INTERVAL_MAX) };
         }
@@ -47,11 +50,11 @@ pub fn keep_within(memory_bytes: u64) -> std::io::Result<()> {
 /// Returns the allocator's free memory to the system.
 pub fn trim() {
     crate::allocator::give_back();
-    // SAFETY: a plain call, allowed at any time from any thread.
+    // SAFETY: `malloc_trim` may be called at any time from any thread.
     unsafe { libc::malloc_trim(0) };
 }
 
-/// Memory that the machine, or the control groups if they have less, give this process.
+/// The machine's memory or the cgroup limit, whichever is lower.
 pub fn available_to_process(groups: &GroupLimits) -> u64 {
     groups.memory_bytes.unwrap_or(u64::MAX).min(machine_bytes())
 }

@@ -1,13 +1,15 @@
-//! Calls between shards: a closure crosses to the other shard, its answer crosses back. Everything that crosses is visible here.
+//! Calls between shards: a closure is sent to the target shard, and its output is sent back. All cross-shard
+//! traffic goes through this module.
 //!
-//! Each ordered pair of shards has one queue, so calls from one shard to another are begun in the order in which they were made.
-//! A queue never blocks its sender. It is bounded from the outside: requests in flight are charged to the memory budget, and while more
-//! than [`IN_FLIGHT_MAX`] calls to one shard await their answers [`Mesh::is_congested`] holds and connections are not read.
+//! Each ordered pair of shards has one queue, so calls from one shard to another start in the order in which
+//! they were made. A queue never blocks its sender, and is bounded indirectly: requests in flight are charged
+//! to the memory budget, and while [`IN_FLIGHT_MAX`] or more calls to one shard are in flight,
+//! [`Mesh::is_congested`] is true and connections are not read.
 //!
-//! Threads that are no shards call through `outside`.
+//! Threads other than shards make calls through `handle`.
 //!
-//! Answers travel the same way back and are delivered by the home shard's own receiver, so that a burst of answers
-//! costs one wake from outside and not one for each.
+//! Responses return through the same queues and are delivered by the calling shard's receiver task, so a
+//! burst of responses costs only one cross-thread wakeup.
 
 pub(crate) mod outside;
 
@@ -26,18 +28,18 @@ use tokio::sync::oneshot;
 use crate::guard::Pulse;
 use crate::placement::ShardId;
 
-/// While so many calls to one shard are unanswered, no further requests are read from sockets.
+/// With this many calls in flight to one shard, no more requests are read from sockets.
 pub const IN_FLIGHT_MAX: usize = 4096;
 
-/// So many messages are handled before other tasks of the shard get their turn.
+/// The number of messages handled before yielding to the shard's other tasks.
 const BATCH_MAX: usize = 256;
 
 type Message<S> = Box<dyn FnOnce(&Rc<S>) + Send>;
 
-/// Where one shard receives, one queue for each shard and one for all other threads.
+/// The incoming queues of a shard: one per sending shard, and one for all other threads.
 struct Inbox<S> {
     queues: Vec<Mutex<VecDeque<Message<S>>>>,
-    /// Raised by a sender after it has queued; lowered by the receiver before it looks.
+    /// Holds the inbox signal, which a sender raises after queuing and the receiver clears before draining.
     pulse: Arc<Pulse>,
 }
 
@@ -52,7 +54,7 @@ impl<S> Inbox<S> {
     }
 }
 
-/// Calls each shard with `f`; all outputs, in the order of shards.
+/// Calls each shard with `f`, and returns the outputs in shard order.
 async fn to_each<F: Clone, C: Future>(
     shards: impl Iterator<Item = ShardId>,
     f: F,
@@ -79,22 +81,22 @@ struct Counters {
     wakes: Cell<u64>,
 }
 
-/// What went over one shard's end of the mesh.
+/// Traffic counters of one shard's end of the mesh.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MeshStats {
     /// Calls made to other shards.
     pub calls: u64,
-    /// Calls made to the own shard, which do not cross.
+    /// Calls from the shard to itself, which bypass the queues.
     pub local_calls: u64,
-    /// Messages received: calls of others, and answers.
+    /// Messages received, both calls and responses.
     pub received: u64,
-    /// How often the receiver found something after it had run dry.
+    /// How often the receiver task started to drain the queues.
     pub wakes: u64,
-    /// Calls to other shards that await their answers now.
+    /// Calls to other shards that await a response.
     pub in_flight: u64,
 }
 
-/// The two ends of every pair: element `n` belongs to shard `n`, whose signs of life are `pulses[n]`.
+/// Creates a mesh. Element `n` of the result and of `pulses` belongs to shard `n`.
 pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshSeed<S>> {
     let shards = pulses.len();
     let inbox = |pulse: &Arc<Pulse>| Inbox {
@@ -105,19 +107,18 @@ pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshSeed<S>> {
     (0..shards).map(|id| MeshSeed { id: ShardId(id), inboxes: inboxes.clone() }).collect()
 }
 
-/// A [`Mesh`] on its way to its shard's thread.
+/// The `Send` part of a [`Mesh`], which is moved to the shard's thread and built there.
 pub struct MeshSeed<S> {
     id: ShardId,
     inboxes: Arc<[Inbox<S>]>,
 }
 
 impl<S> MeshSeed<S> {
-    /// The shard that it is meant for.
     pub fn id(&self) -> ShardId {
         self.id
     }
 
-    /// The shard's end of the mesh; give it its state with [`Mesh::attach`] and run [`Mesh::run`].
+    /// Builds the shard's end of the mesh. Then call [`Mesh::attach`] and spawn [`Mesh::run`].
     pub fn plant(self) -> Mesh<S> {
         let shards = self.inboxes.len();
         Mesh {
@@ -131,14 +132,13 @@ impl<S> MeshSeed<S> {
     }
 }
 
-/// Access to the mesh from the state that calls run on; answers find their way home through it.
+/// Provides access to the mesh from the state that calls run on, so that responses can be sent back.
 pub trait HasMesh: Sized {
-    /// This shard's end of the mesh.
     fn mesh(&self) -> &Mesh<Self>;
 }
 
 impl<S: HasMesh> Mesh<S> {
-    /// Names the state that calls run on.
+    /// Sets the state that calls run on.
     pub fn attach(&self, state: &Rc<S>) {
         *self.state.borrow_mut() = Rc::downgrade(state);
     }
@@ -148,23 +148,25 @@ impl<S: HasMesh> Mesh<S> {
         self.id
     }
 
-    /// All shards, the own one included.
+    /// All shards, including this one.
     pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<S> {
         (0..self.inboxes.len()).map(ShardId)
     }
 
-    /// Runs `f` on `target` and answers with its future's output.
+    /// Runs `f` on `target` and returns the output of its future.
     ///
-    /// The call is on its way when this function returns, whether or not the answer is awaited. There `f` is called and its future polled
-    /// once, at once and in the order of sending; only then the next call is looked at. On the own shard this happens before the function returns.
-    /// The answer never comes if the target has stopped, which happens only when the whole broker stops.
+    /// The call is sent before this function returns, whether or not the result is awaited. The target calls
+    /// `f` and polls its future once before it starts the next call, in send order. For the local shard, this
+    /// happens before this function returns. The result never completes if the target has stopped, which
+    /// happens only at broker shutdown.
     pub fn call<F, Fut, R>(&self, target: ShardId, f: F) -> impl Future<Output = R> + use<S, F, Fut, R>
     where
         F: FnOnce(&Rc<S>) -> Fut + Send + 'static,
         Fut: Future<Output = R> + 'static,
         R: Send + 'static,
     {
-        // Call sites are many, so all code that does not depend on `F` is in functions that are generic only over `R`.
+        // There are many call sites, so all code that does not depend on `F` is in functions that are generic
+        // only over `R`.
         if target == self.id {
             self.note_local_call();
             return Either::Left(begin_here(boxed(f, &self.attached())));
@@ -175,12 +177,12 @@ impl<S: HasMesh> Mesh<S> {
         Either::Right(answered)
     }
 
-    /// Counts a call to another shard, and returns both ends of its response.
+    /// Counts a call to another shard, and returns both ends of its response channel.
     fn expect_response<R>(&self, target: ShardId) -> (Caller<R>, impl Future<Output = R> + use<S, R>) {
         bump(&self.counters.calls);
         bump_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
-        // For the guard: somebody here waits, or is ready to go on, until the answer is taken.
+        // The liveness guard counts the call as work until the response is consumed.
         let waiting = self.pulse().begin();
         let answered = async move {
             let _waiting = waiting;
@@ -189,12 +191,12 @@ impl<S: HasMesh> Mesh<S> {
         (Caller { home: self.id, sender }, answered)
     }
 
-    /// Has `f` run on `target`, in the order of sending; nobody waits for it.
+    /// Runs `f` on `target`, in send order, without waiting for it.
     pub fn tell<F>(&self, target: ShardId, f: F)
     where
         F: FnOnce(&Rc<S>) + Send + 'static,
     {
-        // It is on its way when `call` returns.
+        // `call` sends eagerly, so its future can be dropped.
         drop(self.call(target, move |state| {
             f(state);
             std::future::ready(())
@@ -205,12 +207,12 @@ impl<S: HasMesh> Mesh<S> {
         self.state.borrow().upgrade().expect("attached before the first call")
     }
 
-    /// Counts a call to the own shard that its caller makes without the mesh, because nothing of it has to be polled ahead.
+    /// Counts a local call. Callers that need no eager first poll bypass the mesh and call only this.
     pub fn note_local_call(&self) {
         bump(&self.counters.local_calls);
     }
 
-    /// Runs `f` on every shard, the own one included, and answers with all outputs in the order of shards.
+    /// Runs `f` on every shard, including this one, and returns the outputs in shard order.
     pub async fn call_all<F, Fut, R>(&self, f: F) -> Vec<R>
     where
         F: FnOnce(&Rc<S>) -> Fut + Clone + Send + 'static,
@@ -232,7 +234,8 @@ impl<S: HasMesh> Mesh<S> {
         }
     }
 
-    /// Whether some shard owes too many answers. If so, the task is woken when that may have changed.
+    /// Whether too many calls to any shard are in flight. If so, the task is woken when that may have
+    /// changed.
     pub fn is_congested(&self, cx: &mut Context<'_>) -> bool {
         let congested = self.in_flight.iter().any(|in_flight| in_flight.get() >= IN_FLIGHT_MAX);
         if congested {
@@ -244,7 +247,7 @@ impl<S: HasMesh> Mesh<S> {
         congested
     }
 
-    /// Receives and begins calls, for ever. Spawn it once on the shard, before anybody calls.
+    /// The receiver task, which never completes. Spawn it once on the shard, before the first call.
     pub fn run(&self) -> impl Future<Output = ()> + use<S> {
         let state = self.attached();
         async move {
@@ -254,7 +257,7 @@ impl<S: HasMesh> Mesh<S> {
         }
     }
 
-    /// Begins up to [`BATCH_MAX`] messages as soon as there is one.
+    /// Waits for messages and handles the queued ones, yielding after every [`BATCH_MAX`].
     async fn received(&self, state: &Rc<S>) {
         let inbox = &self.inboxes[self.id.0];
         inbox.pulse.inbox().raised().await;
@@ -262,7 +265,8 @@ impl<S: HasMesh> Mesh<S> {
         bump(&self.counters.wakes);
         let mut handled = 0;
         for queue in &inbox.queues {
-            // What comes in meanwhile raises the signal again, and waits until the other senders have had their turn.
+            // For fairness among senders, messages that arrive during this pass wait for the next one. They
+            // raise the signal again.
             let waiting = queue.lock().expect("no panic while locked").len();
             for _ in 0..waiting {
                 let message = queue.lock().expect("no panic while locked").pop_front();
@@ -271,7 +275,7 @@ impl<S: HasMesh> Mesh<S> {
                 message(state);
                 handled += 1;
                 if handled % BATCH_MAX == 0 {
-                    // There may be more, which the guard must see.
+                    // Messages may remain, and the liveness guard must see them as pending.
                     inbox.pulse.inbox().raise();
                     crate::yield_now().await;
                 }
@@ -279,7 +283,6 @@ impl<S: HasMesh> Mesh<S> {
         }
     }
 
-    /// What has gone over this end.
     pub fn stats(&self) -> MeshStats {
         MeshStats {
             calls: self.counters.calls.get(),
@@ -291,17 +294,17 @@ impl<S: HasMesh> Mesh<S> {
     }
 }
 
-/// Where the response to a call from another shard goes.
+/// The return address of a call from another shard.
 struct Caller<R> {
     home: ShardId,
     sender: oneshot::Sender<R>,
 }
 
 impl<R: Send + 'static> Caller<R> {
-    /// Begins `future` on this shard, and sends its output to the caller's.
+    /// Starts `future` on this shard, and sends its output to the calling shard.
     fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
         let Caller { home, sender } = self;
-        // For the guard: work on this shard until the response is sent.
+        // The liveness guard counts the call as work until the response is sent.
         let working = state.mesh().pulse().begin();
         let state = Rc::clone(state);
         begin(future, move |output| {
@@ -317,7 +320,8 @@ impl<R: Send + 'static> Caller<R> {
     }
 }
 
-/// The only place that knows the type of a call's future. The compiler copies a future's code into every codegen unit that polls it by its type.
+/// The only place that knows the type of a call's future. The compiler copies a future's code into every
+/// codegen unit that polls it by its type.
 #[inline(never)]
 fn boxed<S, Fut: Future + 'static>(
     f: impl FnOnce(&Rc<S>) -> Fut,
@@ -326,7 +330,7 @@ fn boxed<S, Fut: Future + 'static>(
     Box::pin(f(state))
 }
 
-/// Polls once, here and now, and leaves the rest to the caller.
+/// Polls `future` once immediately. The caller drives it from then on.
 fn begin_here<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, LocalBoxFuture<'static, R>> {
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Either::Left(std::future::ready(output)),
@@ -334,7 +338,7 @@ fn begin_here<R>(mut future: LocalBoxFuture<'static, R>) -> Either<Ready<R>, Loc
     }
 }
 
-/// Polls once, here and now; finishes in a task of its own if that was not enough.
+/// Polls `future` once immediately, and spawns a task if it is pending. Passes the output to `on_complete`.
 fn begin<R: 'static>(future: LocalBoxFuture<'static, R>, then: impl FnOnce(R) + 'static) {
     match begin_here(future) {
         Either::Left(ready) => then(ready.into_inner()),
@@ -376,14 +380,14 @@ mod tests {
         }
     }
 
-    /// Runs `test` on shard 0 of a mesh whose other shards only answer.
+    /// Runs `test` on shard 0 of a mesh whose other shards only serve calls.
     fn on_mesh<F, Fut>(shards: usize, test: F)
     where
         F: FnOnce(Rc<State>) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + 'static,
     {
         let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
-        // On a loaded machine glommio does lose its way now and then.
+        // glommio occasionally loses a wakeup on a loaded machine.
         let guard = Guard::start(pulses.clone()).expect("a thread");
         let mut seeds = mesh::<State>(&pulses).into_iter();
         let first = seeds.next().expect("at least one shard");
@@ -443,7 +447,7 @@ mod tests {
     #[test]
     fn a_sleeping_peer_is_woken_by_each_call() {
         on_mesh(2, |state| async move {
-            // One at a time: the peer has gone to sleep before the next call comes.
+            // Sequential calls let the peer park before the next one arrives.
             for n in 0..200 {
                 assert_eq!(state.mesh.call(ShardId(1), move |_| std::future::ready(n)).await, n);
             }
@@ -478,7 +482,7 @@ mod tests {
                 (0..IN_FLIGHT_MAX).map(|_| state.mesh.call(ShardId(1), |_| crate::yield_now())).collect();
             let congested = |cx: &mut Context<'_>| state.mesh.is_congested(cx);
             assert!(poll_fn(|cx| Poll::Ready(congested(cx))).await);
-            // Woken by the answers, or this never ends.
+            // Hangs unless the responses wake this task.
             poll_fn(|cx| if congested(cx) { Poll::Pending } else { Poll::Ready(()) }).await;
             join_all(calls).await;
         });

@@ -1,48 +1,50 @@
-//! A signal that interrupts whatever a thread waits for in the kernel, and does nothing else.
+//! A no-op signal that interrupts a thread's blocking system call.
 //!
-//! A thread that sleeps in its ring returns from there (`EINTR`) and looks around, whatever became of the wakes that were sent before. A signal that
-//! comes while the thread is running has no effect.
+//! A thread that sleeps in its ring returns with `EINTR` and checks for work, even if earlier wakeups were
+//! lost. The signal has no effect on a running thread.
 
 use std::io;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// Ignored by default, and not used by libraries for anything that reaches us.
+/// Ignored by default, and not used by libraries in any way that affects the broker.
 const SIGNAL: libc::c_int = libc::SIGURG;
 
 extern "C" fn do_nothing(_signal: libc::c_int) {}
 
-/// Makes the signal interrupt instead of being ignored. May be called again.
+/// Installs the handler, so that the signal interrupts instead of being ignored. Idempotent.
 pub fn install() -> io::Result<()> {
-    // SAFETY: the structure is plain data, initialised as sigaction asks for; the handler does nothing, which is safe in any context.
+    // SAFETY: the structure is plain data, initialized as sigaction requires. The empty handler is
+    // async-signal-safe.
     let outcome = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = do_nothing as extern "C" fn(libc::c_int) as libc::sighandler_t;
         libc::sigemptyset(&mut action.sa_mask);
-        // Without SA_RESTART: the wait is to end.
+        // No SA_RESTART, because the wait must end.
         libc::sigaction(SIGNAL, &action, std::ptr::null_mut())
     };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The thread that is to be interrupted, once it has said who it is.
+/// Interrupts a thread that has registered itself.
 #[derive(Debug, Default)]
 pub struct NudgedThread {
-    /// Its number in the kernel; 0 if not known.
+    /// The kernel thread id, or 0 before registration.
     id: AtomicI32,
 }
 
 impl NudgedThread {
-    /// It is the calling thread.
     pub fn is_this(&self) {
         // SAFETY: gettid has no preconditions.
         self.id.store(unsafe { libc::gettid() }, Ordering::Relaxed);
     }
 
-    /// Interrupts its wait. Harmless after its end: at worst another thread of this process is interrupted.
+    /// Interrupts the thread's wait. Harmless after the thread has exited: at worst, another thread of this
+    /// process is interrupted.
     pub fn nudge(&self) {
         let id = self.id.load(Ordering::Relaxed);
         if id != 0 {
-            // SAFETY: tgkill takes plain numbers and signals threads of this process only; the handler is harmless everywhere.
+            // SAFETY: tgkill takes plain numbers and signals threads of this process only; the handler is
+            // harmless everywhere.
             unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), id, SIGNAL) };
         }
     }

@@ -1,8 +1,8 @@
-//! The number of a shard.
+//! Shard ids.
 
 use std::fmt;
 
-/// Number of a shard: 0 to the number of `--cores` minus 1.
+/// The zero-based index of a shard. There is one shard per core in `--cores`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ShardId(pub usize);
 

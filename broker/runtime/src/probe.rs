@@ -1,8 +1,8 @@
-//! Makes glommio see that disks are not pollable.
+//! Prevents glommio from using polled disk I/O.
 //!
-//! At the first `DmaFile` of a device glommio tries a polled read. Done on an ordinary file of some file systems the trial succeeds although the
-//! device does not poll, and from then on the executor spins during disk I/O. On a file that is open only for writing the trial cannot succeed,
-//! and glommio settles on "no polling" for that device and executor.
+//! When it opens the first `DmaFile` of a device, glommio probes with a polled read. On some file systems the
+//! probe succeeds although the device does not support polling, and the executor then spins during disk I/O.
+//! The probe always fails on a write-only file, which disables polling for that device and executor.
 
 use std::io;
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::reactor::turns::with_glommio;
 
 const PROBE_FILE: &str = ".probe";
 
-/// Opens a write-only file in `dir`, on this executor, and removes it. Call it on every executor and for every data file system, before
-/// any other file of that file system is opened.
+/// Opens a write-only file in `dir`, on this executor, and removes it. Call it on every executor and for
+/// every data file system, before any other file of that file system is opened.
 pub async fn settle_on_no_polling(dir: &Path, shard: usize) -> io::Result<()> {
     let path = dir.join(format!("{PROBE_FILE}-{shard}"));
     let file = with_glommio(OpenOptions::new().write(true).create(true).truncate(true).dma_open(&path)).await;

@@ -8,7 +8,8 @@ use ahash::AHashMap;
 /// Entries in each of the two generations.
 const GENERATION_ENTRIES: usize = 10_000;
 
-/// Keeps at least the 10,000 most recently used entries, and at most twice as many. Only a keyed hash of each key is stored, so long keys cost nothing.
+/// Keeps at least the 10,000 most recently used entries, and at most twice as many. Only a keyed hash of each
+/// key is stored, so long keys cost nothing.
 #[derive(Debug)]
 pub struct RecentMap<K, V> {
     recent: AHashMap<u64, V>,

@@ -1,25 +1,26 @@
-//! Small blocks of memory that a shard keeps for its next requests, in front of malloc.
+//! A per-thread cache of small allocations in front of malloc.
 //!
-//! A commit ends dozens of requests at once. malloc keeps seven blocks of a size at hand, joins the others with their neighbours, and has to cut them apart
-//! again for the next dozens: that is a tenth of a small request's time.
+//! A commit completes dozens of requests together. malloc caches only seven blocks per size, coalesces the
+//! others, and must split them again for the next requests. That costs a tenth of the time of a small
+//! request.
 
 use std::alloc::Layout;
 use std::cell::Cell;
 use std::ptr;
 
-/// malloc's blocks are multiples of this, which is also their alignment, less a word of its own. Bytes.
+/// malloc's size granularity and alignment. Each block includes a header of one word.
 const STEP_BYTES: usize = 16;
 const HEADER_BYTES: usize = size_of::<usize>();
 const SIZES: usize = 256;
-/// So much is kept of each size. A load has some dozens of sizes. Bytes.
+/// The cache limit per size class. A typical workload uses a few dozen classes.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// And no more blocks than this: each keeps a page from going back to the system.
+/// The block limit per size class. Each cached block keeps a page from returning to the system.
 const KEPT_BLOCKS_MAX: usize = 128;
 
-/// Unused blocks of one size. Each begins with the address of the next.
+/// The free blocks of one size class. Each block starts with the address of the next.
 struct List {
     first: Cell<*mut u8>,
-    /// How many more it takes.
+    /// The number of additional blocks that the list accepts.
     room: Cell<usize>,
 }
 
@@ -28,47 +29,47 @@ thread_local! {
         const { [const { List { first: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; SIZES] };
 }
 
-/// One of the sizes that are kept.
+/// A cached block size, in units of `STEP_BYTES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Size(usize);
 
 impl Size {
-    /// The smallest that serves a layout, if that is small.
+    /// Returns the smallest class that fits `layout`, if any does.
     #[inline]
     pub fn of(layout: &Layout) -> Option<Size> {
         let steps = (layout.size() + HEADER_BYTES).div_ceil(STEP_BYTES);
         (steps < SIZES && layout.align() <= STEP_BYTES).then_some(Size(steps.max(2)))
     }
 
-    /// What malloc is asked for.
+    /// The layout to request from malloc.
     #[inline]
     pub fn layout(self) -> Layout {
         Layout::from_size_align(self.0 * STEP_BYTES - HEADER_BYTES, STEP_BYTES).expect("it is small")
     }
 
-    /// A block that this thread has kept.
+    /// Takes a block from this thread's cache.
     #[inline]
     pub fn take(self) -> Option<*mut u8> {
         LISTS.with(|lists| {
             let list = &lists[self.0];
             let block = Some(list.first.get()).filter(|block| !block.is_null())?;
-            // SAFETY: `put` has written an address there, and nobody else has had the block since.
+            // SAFETY: `put` stored a pointer in the block, which has not been used since.
             list.first.set(unsafe { block.cast::<*mut u8>().read() });
             list.room.update(|room| room + 1);
             Some(block)
         })
     }
 
-    /// Keeps a block, if there is room for it.
+    /// Caches a block. Returns `false` if the list is full.
     ///
     /// # Safety
-    /// It has this size's layout, and nobody uses it any more.
+    /// `block` must have this class's layout and must no longer be in use.
     #[inline]
     pub unsafe fn put(self, block: *mut u8) -> bool {
         LISTS.with(|lists| {
             let list = &lists[self.0];
             let Some(room) = list.room.get().checked_sub(1) else { return false };
-            // SAFETY: the smallest size has room for an address, and is aligned for it.
+            // SAFETY: even the smallest class has the size and alignment for a pointer.
             unsafe { block.cast::<*mut u8>().write(list.first.replace(block)) };
             list.room.set(room);
             true
@@ -76,7 +77,8 @@ impl Size {
     }
 }
 
-/// This thread keeps blocks from now on. For threads that live as long as the process: what they have at their end is not given back.
+/// Enables the cache on this thread. Only for threads that live as long as the process, because cached blocks
+/// leak at thread exit.
 pub fn keep_on_this_thread() {
     LISTS.with(|lists| {
         for (steps, list) in lists.iter().enumerate().skip(1) {
@@ -97,7 +99,7 @@ mod tests {
         keep_on_this_thread();
         for (bytes, align) in (1..5_000).zip([1, 8, 16, 64, 2].into_iter().cycle()) {
             let (layout, new_bytes) = (Layout::from_size_align(bytes, align).unwrap(), 1 + bytes * 7 % 5_000);
-            // SAFETY: each block is used within its size, and given back with its layout.
+            // SAFETY: each block is accessed within its size, and freed with its layout.
             unsafe {
                 let block =
                     if bytes % 2 == 0 { Allocator.alloc(layout) } else { Allocator.alloc_zeroed(layout) };
@@ -116,7 +118,7 @@ mod tests {
     fn only_a_thread_that_says_so_keeps_blocks_and_only_so_many() {
         let layout = Layout::new::<[u8; 100]>();
         let kept = move || {
-            // SAFETY: the blocks are given back unused, with their layout.
+            // SAFETY: the blocks are freed unused, with their layout.
             unsafe {
                 [(); 1_000]
                     .map(|()| Allocator.alloc(layout))

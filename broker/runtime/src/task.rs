@@ -10,18 +10,18 @@ use futures::future::{LocalBoxFuture, maybe_done};
 use crate::reactor::timer::Timer;
 use crate::reactor::turns;
 
-/// Starts a task on this thread's executor; it runs until its first wait at once, and to its end without anybody awaiting it.
+/// Spawns a detached task on this thread's executor, and polls it once immediately.
 pub fn spawn<F: Future<Output = ()> + 'static>(future: F) {
     spawn_boxed(Box::pin(future));
 }
 
-/// As [`spawn`]. With one type of future, the task machinery is compiled once.
+/// Like [`spawn`]. With a single future type, the task machinery is compiled only once.
 pub fn spawn_boxed(future: LocalBoxFuture<'static, ()>) {
     turns::current().spawn(future).detach();
 }
 
-/// Like `futures::future::join_all`, which costs 15 KB of code for each type of future. This one allocates each future instead,
-/// so it is not for the record path.
+/// Like `futures::future::join_all`, which costs 15 KB of code for each type of future. This one allocates
+/// each future instead, so it is not for the record path.
 pub fn join_all<'a, F: Future + 'a>(
     futures: impl IntoIterator<Item = F>,
 ) -> LocalBoxFuture<'a, Vec<F::Output>> {
@@ -36,13 +36,13 @@ fn complete<'a>(all: Vec<Pin<&'a mut (dyn Future<Output = ()> + 'a)>>) -> LocalB
     Box::pin(futures::future::join_all(all))
 }
 
-/// As [`spawn`], but the task can be awaited, and dropping it cancels it.
+/// Like [`spawn`], but the task can be awaited, and dropping it cancels it.
 pub fn spawn_task<F: Future + 'static>(future: F) -> impl Future<Output = F::Output> {
     turns::current().spawn(future)
 }
 
-/// Waits until the task is polled once more, which it asks for: a request that is not at the front of its connection's queue is not polled
-/// again before it gets there.
+/// Wakes the task and returns `Pending` once. A request is not polled again until it reaches the front of its
+/// connection's queue, so this waits for that point.
 pub async fn wait_for_next_poll() {
     storage::wake::yield_now().await;
 }
@@ -52,12 +52,12 @@ pub async fn yield_now() {
     storage::wake::yield_now().await;
 }
 
-/// Waits on this thread's executor.
+/// Sleeps on this thread's executor.
 pub async fn sleep(duration: Duration) {
     Timer::after(duration).await;
 }
 
-/// The future's output, or `None` if it took longer than `limit`. Dropping the future must be harmless.
+/// Returns the future's output, or `None` if it takes longer than `limit`. The future must be cancel-safe.
 pub async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     let mut future = std::pin::pin!(future);
     // A timer costs allocations, and most futures need none.

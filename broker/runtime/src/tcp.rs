@@ -1,7 +1,9 @@
-//! Sockets that wait in the shard's ring. Bytes move by plain system calls, so a connection that waits holds no buffer.
+//! TCP sockets that wait for readiness in the shard's ring. Data is transferred by ordinary system calls, so
+//! an idle connection holds no buffer.
 //!
-//! Tried with a bare echo server over 64 connections: sends and multishot receives through the ring save nothing at 10,000 requests a second, and 2.6 of
-//! 14 µs when the core is saturated. For that the kernel would take in what a shard has no budget for, and from connections that are moving to another shard.
+//! Sends and multishot receives through the ring gain little. For an echo server with 64 connections, they
+//! save nothing at 10,000 requests per second, and 2.6 of 14 µs on a saturated core. They would also let the
+//! kernel receive data beyond the shard's budget, and from connections that are moving to another shard.
 
 use std::future::poll_fn;
 use std::io::{self, Read};
@@ -23,11 +25,12 @@ use crate::task::{timeout, yield_now};
 const HALF_CLOSED_BACKOFF_MIN: Duration = Duration::from_millis(1);
 const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// One direction of a socket, which is not tried while the ring waits for it.
+/// The readiness of one direction of a socket. No I/O is attempted while a poll is pending.
 struct Readiness {
     events: libc::c_short,
     awaited: Option<Operation>,
-    /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always reports POLLRDHUP, so every poll would complete at once.
+    /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always
+    /// reports POLLRDHUP, so every poll would complete immediately.
     backoff: Option<Box<Backoff>>,
 }
 
@@ -41,7 +44,7 @@ impl Readiness {
         Readiness { events, awaited: None, backoff: None }
     }
 
-    /// Tries something that does not block, whenever the socket is ready for it.
+    /// Retries the non-blocking `attempt` whenever the socket is ready.
     fn poll<R>(
         &mut self,
         socket: &Socket,
@@ -50,14 +53,14 @@ impl Readiness {
     ) -> Poll<io::Result<R>> {
         loop {
             if let Some(awaited) = &mut self.awaited {
-                // If something is wrong, the attempt says what.
+                // The attempt below reports any socket error.
                 let events = ready!(awaited.poll_unpin(cx));
                 self.awaited = None;
                 let needs_backoff = match events {
                     Ok(events) => {
                         self.events == libc::POLLOUT && events as libc::c_short & libc::POLLRDHUP != 0
                     }
-                    // epoll has no room for the socket (fs.epoll.max_user_watches).
+                    // epoll cannot register more sockets (fs.epoll.max_user_watches).
                     Err(error) => matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::ENOMEM)),
                 };
                 if needs_backoff {
@@ -95,7 +98,7 @@ impl Readiness {
     }
 }
 
-/// A connection of this thread's executor.
+/// A TCP connection on this thread's executor.
 pub struct TcpStream {
     readable: Readiness,
     writable: Readiness,
@@ -103,13 +106,14 @@ pub struct TcpStream {
 }
 
 impl TcpStream {
-    /// The socket must not block. Those of [`TcpListener`] and [`TcpStream::connect`] do not, nor do their duplicates.
+    /// `socket` must be non-blocking, as are those from [`TcpListener`] and [`TcpStream::connect`], and their
+    /// duplicates.
     pub fn adopt(socket: OwnedFd) -> TcpStream {
         let (readable, writable) = (Readiness::new(libc::POLLIN), Readiness::new(libc::POLLOUT));
         TcpStream { readable, writable, socket: socket.into() }
     }
 
-    /// Connects within a time.
+    /// Connects to `address`, or times out after `limit`.
     pub async fn connect(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
         match socket.connect(&address.into()) {
@@ -128,17 +132,17 @@ impl TcpStream {
         self.socket.set_tcp_nodelay(true)
     }
 
-    /// Whether it is known that there is nothing to receive. Then the task is woken when there is.
+    /// Whether the socket is known to have no data. If so, the task is woken when data arrives.
     pub fn is_silent(&mut self, cx: &mut Context<'_>) -> bool {
         self.readable.awaited.as_mut().is_some_and(|awaited| awaited.poll_unpin(cx).is_pending())
     }
 
-    /// Notes that a send on the raw descriptor has made progress.
+    /// Records that a send on the raw descriptor has made progress.
     pub fn note_sent(&mut self) {
         self.writable.reset_backoff();
     }
 
-    /// Waits until `receive`, which has room for so many bytes, gets some, or finds the end.
+    /// Polls until `receive`, whose buffer holds `capacity` bytes, returns data or EOF.
     pub fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -147,7 +151,7 @@ impl TcpStream {
     ) -> Poll<io::Result<usize>> {
         let received = ready!(self.readable.poll(&self.socket, cx, receive))?;
         if (1..room).contains(&received) {
-            // That was all: another attempt would be a system call for nothing.
+            // A short read has drained the socket, so another attempt would waste a system call.
             self.readable.wait(&self.socket);
         }
         Poll::Ready(Ok(received))
@@ -195,9 +199,9 @@ impl TcpListener {
         Ok(TcpListener { readable: Readiness::new(libc::POLLIN), socket })
     }
 
-    /// The next connection, and where it comes from.
+    /// Returns the next connection and its peer address.
     pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
-        // However many connect, those who are connected have their turns.
+        // Keeps a flood of new connections from starving the established ones.
         yield_now().await;
         let accept = |socket: &Socket| socket.accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK);
         let (socket, peer) = poll_fn(|cx| self.readable.poll(&self.socket, cx, accept)).await?;

@@ -1,5 +1,5 @@
-//! Hazards of glommio and of the ring beside it, and their cures. What a hazard does depends on timing and on the file system, so only cures are asserted;
-//! the hazards are printed (`--nocapture`).
+//! Tests of the workarounds for hazards in glommio and the shard's ring. Whether a hazard occurs depends on
+//! timing and the file system, so only the workarounds are asserted. The hazards are printed (`--nocapture`).
 
 use std::cell::Cell;
 use std::io::{ErrorKind, Read, Write};
@@ -17,10 +17,10 @@ use crate::guard::{Guard, Pulse};
 use crate::reactor::turns::with_glommio;
 use crate::{EventLoop, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
 
-/// No test depends on this; it turns a hang into a failure.
+/// Turns a hang into a failure. No passing test reaches it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Waits until `holds`, at most `limit`; says whether it came true.
+/// Polls `condition` for up to `limit`, and returns whether it became true.
 fn comes_true_within(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
@@ -34,7 +34,8 @@ fn comes_true_within(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
 
 #[test]
 fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
-    // Hazard: with a short preemption timer glommio parks although a task is ready, often within milliseconds.
+    // Hazard: with a short preemption timer glommio parks although a task is ready, often within
+    // milliseconds.
     let pulse: Arc<Pulse> = Arc::default();
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
@@ -57,8 +58,8 @@ fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
         }
         last.0 > 0 && last.1.elapsed() > Duration::from_millis(300)
     });
-    println!("without the guard: stands still = {stands_still} after {} turns", pulse.turns());
-    // Cure: whatever happened so far, it goes on.
+    println!("without the guard: stalled = {stands_still} after {} iterations", pulse.turns());
+    // With the guard, the shard makes progress whether or not it has stalled.
     let _guard = Guard::start(vec![pulse.clone()]).expect("a thread");
     let wanted = pulse.turns() + 1000;
     assert!(comes_true_within(DEADLINE, || pulse.turns() >= wanted));
@@ -69,7 +70,7 @@ fn the_guard_revives_a_shard_that_sleeps_with_work_at_hand() {
 
 #[test]
 fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
-    // Hazard: glommio parks with a completion at hand; a recovery that nobody waited for stood still for ever.
+    // Hazard: glommio parks with a completion pending, which would stall a recovery forever.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     let pulse: Arc<Pulse> = Arc::default();
@@ -92,7 +93,7 @@ fn the_guard_revives_a_shard_that_sleeps_during_disk_operations() {
     executor.expect("an executor").join().expect("an orderly end");
     println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
     assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
-    // 400 writes and extensions, and the two around them; the probe's operations are not told of.
+    // 400 writes and extensions, plus the open and the close. The probe's operations are not counted.
     assert_eq!(pulse.turns(), 402);
 }
 
@@ -109,7 +110,7 @@ fn an_idle_executor_is_not_woken_and_a_question_from_outside_wakes_it() {
         }
     });
     assert!(comes_true_within(DEADLINE, || pulse.answers() == 1));
-    // One question may get lost, as the guard's wakes may: therefore it asks again and again.
+    // A ping can be lost like any wakeup, so it is retried.
     let answered = comes_true_within(DEADLINE, || {
         pulse.ask();
         pulse.answers() >= 2
@@ -122,19 +123,19 @@ fn an_idle_executor_is_not_woken_and_a_question_from_outside_wakes_it() {
     drop(guard);
 }
 
-/// What glommio thinks of a data file; it tells only in its debug output.
+/// Whether glommio considers the file pollable, which it exposes only in its debug output.
 async fn is_polled(path: &std::path::Path) -> bool {
     let file = glommio::io::OpenOptions::new().read(true).write(true).create(true).dma_open(path).await;
-    let file = file.expect("direct I/O on the target folder's file system");
+    let file = file.expect("direct I/O on the target directory's file system");
     let text = format!("{file:?}");
-    assert!(text.contains("ollable"), "glommio no longer tells: {text}");
+    assert!(text.contains("ollable"), "glommio no longer reports pollability: {text}");
     file.close().await.expect("closed");
     !text.contains("NonPollable")
 }
 
 #[test]
 fn after_the_probe_no_disk_is_taken_for_pollable() {
-    let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a directory on a disk");
     let (unprobed, probed) = (dir.path().join("unprobed"), dir.path().join("probed"));
     let hazard = spawn_executor(ExecutorOptions::default(), move || async move {
         with_glommio(is_polled(&unprobed)).await
@@ -162,7 +163,7 @@ fn on_executor<F: Future<Output: Send> + 'static>(
     outcome
 }
 
-/// A connection of this executor, and its other end.
+/// Returns a stream on this executor and its peer.
 fn connection() -> (TcpStream, UnixStream) {
     let (here, there) = UnixStream::pair().expect("a pair of sockets");
     here.set_nonblocking(true).expect("set");
@@ -170,7 +171,7 @@ fn connection() -> (TcpStream, UnixStream) {
     (TcpStream::adopt(here.into()), there)
 }
 
-/// A task waits for a byte, and counts it; the end where it is to be sent.
+/// Spawns a task that increments `count` when it receives a byte. Returns the sending end.
 fn count_a_byte(count: &Rc<Cell<usize>>) -> UnixStream {
     let ((mut here, there), count) = (connection(), Rc::clone(count));
     crate::spawn(async move {
@@ -184,7 +185,7 @@ fn count_a_byte(count: &Rc<Cell<usize>>) -> UnixStream {
 fn a_task_that_is_always_ready_keeps_nobody_from_sockets_timers_or_glommio() {
     on_executor(|| async {
         let done = Rc::new(Cell::new(0));
-        count_a_byte(&done).write_all(&[1]).expect("room for one byte");
+        count_a_byte(&done).write_all(&[1]).expect("sent");
         let seen = Rc::clone(&done);
         crate::spawn(async move {
             crate::sleep(Duration::from_millis(1)).await;
@@ -221,13 +222,14 @@ fn an_executor_ends_after_its_abandoned_blocking_operations() {
 
 #[test]
 fn one_look_at_the_ring_finds_everything_that_has_come() {
-    // Hazard: the ring has room for fewer operations, and the kernel gathers only some results at a time.
+    // Hazard: the submission queue holds fewer operations, and the kernel posts only some completions per
+    // call.
     const SOCKETS: usize = 300;
     on_executor(|| async {
         let done = Rc::new(Cell::new(0));
         let others: Vec<_> = (0..SOCKETS).map(|_| count_a_byte(&done)).collect();
         crate::sleep(Duration::from_millis(1)).await;
-        others.iter().for_each(|mut there| there.write_all(&[1]).expect("room for one byte"));
+        others.iter().for_each(|mut there| there.write_all(&[1]).expect("sent"));
         Timer::after(Duration::ZERO).await;
         assert_eq!(done.get(), SOCKETS);
     });
@@ -235,20 +237,21 @@ fn one_look_at_the_ring_finds_everything_that_has_come() {
 
 #[test]
 fn sockets_and_other_threads_wake_a_shard_wherever_it_sleeps() {
-    // Hazard: glommio knows nothing of the shard's ring. A lost wake costs a second, so a few of them reach the deadline.
+    // Hazard: glommio does not watch the shard's ring. Each lost wakeup costs a second, so repeated losses
+    // exceed the deadline.
     async fn echo() {
         let ((mut here, mut there), (tell, mut told)) = (connection(), mpsc::unbounded_channel());
         std::thread::spawn(move || {
             while let Ok(1) = there.read(&mut [0]) {
                 there.write_all(&[1]).expect("sent");
                 there.read_exact(&mut [0]).expect("the second byte");
-                tell.send(2).expect("somebody waits");
+                tell.send(2).expect("the receiver is alive");
             }
         });
         for _ in 0..500 {
             let mut byte = [0];
             here.write_all(&byte).await.expect("sent");
-            here.read_exact(&mut byte).await.expect("an answer");
+            here.read_exact(&mut byte).await.expect("a response");
             here.write_all(&byte).await.expect("sent");
             assert_eq!((byte, told.recv().await), ([1], Some(2)));
         }
@@ -259,21 +262,21 @@ fn sockets_and_other_threads_wake_a_shard_wherever_it_sleeps() {
 
 #[test]
 fn a_socket_that_was_waited_for_is_closed_when_it_is_dropped_or_its_shard_ends() {
-    // Hazard: the kernel keeps a socket open as long as the ring waits for it.
+    // Hazard: the kernel keeps a socket open while a poll on it is pending.
     let mut left = on_executor(|| async {
         let (mut here, mut there) = connection();
         assert!(timeout(Duration::from_millis(1), here.read(&mut [0])).await.is_none());
         drop(here);
         crate::sleep(Duration::from_millis(1)).await;
-        assert_eq!(there.read(&mut [0]).expect("the end"), 0);
+        assert_eq!(there.read(&mut [0]).expect("EOF"), 0);
         count_a_byte(&Rc::default())
     });
-    assert_eq!(left.read(&mut [0]).expect("the end"), 0);
+    assert_eq!(left.read(&mut [0]).expect("EOF"), 0);
 }
 
 #[test]
 fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
-    // Hazard: the buffer and the descriptor would be somebody else's by the time that the kernel uses them.
+    // Hazard: the buffer and the descriptor could be reused before the kernel accesses them.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
     on_executor(move || async move {
@@ -289,7 +292,7 @@ fn a_write_that_is_dropped_keeps_its_bytes_and_its_file_until_it_has_ended() {
         drop(file);
         disk.alloc(BLOCK).fill(8);
     });
-    assert_eq!(std::fs::read(dir.path().join("file")).expect("there"), [7; BLOCK]);
+    assert_eq!(std::fs::read(dir.path().join("file")).expect("the file exists"), [7; BLOCK]);
 }
 
 #[test]

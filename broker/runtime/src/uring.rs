@@ -1,4 +1,4 @@
-//! Whether this system lets the broker use io_uring, and what to do if it does not.
+//! Checks whether io_uring is available, and explains how to enable it.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use crate::limits;
 /// glommio refuses to start with less locked memory.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
-/// Checks that rings can be created; the error is a paragraph for the operator.
+/// Checks that rings can be created. The error is a message for the operator.
 pub fn check() -> Result<(), String> {
     check_memlock()?;
     match try_ring() {

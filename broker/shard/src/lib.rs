@@ -1,15 +1,17 @@
-//! The record path of a shard. Release builds optimize this crate for speed, and `broker_server` above it for size.
-//! A module uses only those listed before it:
+//! The record path of a shard. Release builds optimize this crate for speed, and `broker_server` above it for
+//! size. A module uses only those listed before it:
 //!
 //! - `security`: sessions, the authorizer, certificates and keys;
 //! - `net`: Kafka client connections;
 //! - `client_metrics`: the metrics that clients push;
 //! - `shard`: the state of one shard, which all handlers use;
 //! - `hosts`: the shard's implementations of the engine's host traits;
-//! - `api`: a request in progress, and the handlers that read or write records or commit offsets and transactions.
+//! - `api`: a request in progress, and the handlers that read or write records or commit offsets and
+//!   transactions.
 //!
-//! An `async fn` is compiled into the crate that awaits it, with all of the engine that it calls. So the record path is exported
-//! as boxed futures, and it reaches the control plane only through [`shard::ControlPlane`].
+//! An `async fn` is compiled into the crate that awaits it, with all of the engine that it calls. So the
+//! record path is exported as boxed futures, and it reaches the control plane only through
+//! [`shard::ControlPlane`].
 
 pub mod api;
 pub mod client_metrics;

@@ -1,4 +1,4 @@
-//! Transport: moves bytes between sockets and memory, and knows nothing of Kafka's requests.
+//! The transport layer: moves bytes between sockets and memory, independently of Kafka requests.
 //!
 //! - `net`: listening sockets, vectored and zero-copy sends, TLS records, name resolution;
 //! - `cluster`: authenticated, encrypted links between nodes.

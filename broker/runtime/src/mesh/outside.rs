@@ -1,4 +1,4 @@
-//! Calls from threads that are no shards: HTTP for operators has one of its own.
+//! Mesh calls from threads other than shards, such as the HTTP threads.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{HasMesh, Inbox, MeshSeed, begin, boxed, receive, to_each};
 use crate::placement::ShardId;
 
-/// An end of the mesh that belongs to no shard: it calls, and is never called.
+/// A handle for calling shards from other threads. It cannot receive calls.
 pub struct Outside<S: 'static> {
     inboxes: Arc<[Inbox<S>]>,
 }
@@ -20,13 +20,14 @@ impl<S> Clone for Outside<S> {
 }
 
 impl<S> MeshSeed<S> {
-    /// An end for other threads.
+    /// Returns a handle for threads other than shards.
     pub fn outside(&self) -> Outside<S> {
         Outside { inboxes: Arc::clone(&self.inboxes) }
     }
 }
 
-/// Sends the output, and then tells the guard that the work is done. A closure in `call` would be compiled once per call site.
+/// Sends the output, and then marks the work as finished for the liveness guard. A closure in `call` would be
+/// compiled once per call site.
 fn send_to<R, W>(caller: oneshot::Sender<R>, working: W) -> impl FnOnce(R) {
     move |output| {
         // The caller may have dropped the call.
@@ -36,13 +37,13 @@ fn send_to<R, W>(caller: oneshot::Sender<R>, working: W) -> impl FnOnce(R) {
 }
 
 impl<S: HasMesh> Outside<S> {
-    /// All shards.
     pub fn shards(&self) -> impl ExactSizeIterator<Item = ShardId> + use<S> {
         (0..self.inboxes.len()).map(ShardId)
     }
 
-    /// Runs `f` on `target` and answers with its future's output, as [`super::Mesh::call`] does. A shard that starts gets to it when it takes calls. The
-    /// answer never comes if the target has stopped, so put a limit on the time.
+    /// Runs `f` on `target` and returns the output of its future, like [`super::Mesh::call`]. Calls to a
+    /// shard that is still starting are queued. The result never completes if the target has stopped, so use
+    /// a timeout.
     pub fn call<F, Fut, R>(&self, target: ShardId, f: F) -> impl Future<Output = R> + Send + use<S, F, Fut, R>
     where
         F: FnOnce(&Rc<S>) -> Fut + Send + 'static,
@@ -54,7 +55,7 @@ impl<S: HasMesh> Outside<S> {
         self.inboxes[target.0].push_to(
             queue,
             Box::new(move |state: &Rc<S>| {
-                // For the guard: work on this shard until the answer is on its way.
+                // The liveness guard counts the call as work until the response is sent.
                 let working = state.mesh().pulse().begin();
                 begin(boxed(f, state), send_to(answer, working));
             }),
@@ -62,7 +63,7 @@ impl<S: HasMesh> Outside<S> {
         receive(answered)
     }
 
-    /// Runs `f` on every shard, and answers with all outputs in the order of shards.
+    /// Runs `f` on every shard, and returns the outputs in shard order.
     pub async fn call_all<F, Fut, R>(&self, f: F) -> Vec<R>
     where
         F: FnOnce(&Rc<S>) -> Fut + Clone + Send + 'static,

@@ -1,12 +1,13 @@
-//! A latency histogram with 16 buckets for each power of two: at most 6 % off, and cheap to record and to add up.
+//! A latency histogram with 16 buckets per power of two. The relative error is at most 1/16, and recording
+//! and merging are cheap.
 
 const SUB_BUCKET_BITS: u32 = 4;
 const SUB_BUCKETS: usize = 1 << SUB_BUCKET_BITS;
-/// Values of 2^40 and more, twelve days in microseconds, count as the largest bucket.
+/// Values of 2^40 (twelve days in microseconds) and above fall into the last bucket.
 const MAGNITUDES: usize = 40 - SUB_BUCKET_BITS as usize;
 const BUCKETS: usize = (MAGNITUDES + 1) * SUB_BUCKETS;
 
-/// Counts of values by size.
+/// A log-linear histogram.
 #[derive(Debug, Clone)]
 pub struct Histogram {
     counts: Box<[u64; BUCKETS]>,
@@ -40,7 +41,6 @@ fn upper_bound(bucket: usize) -> u64 {
 }
 
 impl Histogram {
-    /// Counts one value.
     #[inline]
     pub fn record(&mut self, value: u64) {
         self.counts[bucket_of(value)] += 1;
@@ -55,7 +55,7 @@ impl Histogram {
         self.sum += other.sum;
     }
 
-    /// The counts without those of `earlier`, which this histogram was once.
+    /// Returns the values recorded since the snapshot `earlier`.
     pub fn since(&self, earlier: &Histogram) -> Histogram {
         let mut new = self.clone();
         new.counts
@@ -67,17 +67,15 @@ impl Histogram {
         new
     }
 
-    /// How many values were counted.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// The sum of all values.
     pub fn sum(&self) -> u64 {
         self.sum
     }
 
-    /// The value that the fraction `quantile` of all values does not exceed; 0 if there is none.
+    /// Returns the upper bound of the bucket that contains the quantile, or 0 if the histogram is empty.
     pub fn quantile(&self, quantile: f64) -> u64 {
         let rank = ((self.count as f64 * quantile).ceil() as u64).clamp(1, self.count.max(1));
         let mut seen = 0;

@@ -1,8 +1,9 @@
-//! Metric primitives. Each shard counts in cells of its own; a scrape collects [`Samples`] from all shards and merges them.
+//! Metric primitives. Each shard has its own counters; a scrape collects [`Samples`] from all shards and
+//! merges them.
 //!
 //! - `counter`: a monotonic counter;
 //! - `histogram`: latencies, with a relative error of at most 1/16;
-//! - `samples`: values on their way to the Prometheus text format.
+//! - `samples`: collected values and the Prometheus text format.
 
 mod counter;
 mod histogram;

@@ -1,4 +1,4 @@
-//! Values on their way to Prometheus: collected on each shard, merged on shard 0, written as text.
+//! Metric samples, which are collected on each shard, merged, and rendered in the Prometheus text format.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,7 +7,8 @@ use protocol_text::escape::printable;
 
 use super::Histogram;
 
-/// Values by name and labels. Merging adds values of the same name and labels, so a value per shard carries the label `shard`.
+/// Values by name and labels. Merging adds values of the same name and labels, so a value per shard carries
+/// the label `shard`.
 #[derive(Debug, Default)]
 pub struct Samples {
     families: BTreeMap<String, Family>,
@@ -37,7 +38,8 @@ impl Samples {
         self.add(name, "gauge", help, labels, Value::Number(value));
     }
 
-    /// Adds a histogram's count, sum and quantiles; its values times `unit` are in the unit that the name states.
+    /// Adds a histogram's count, sum and quantiles. `unit` is the factor that converts its values to the
+    /// metric's unit.
     pub fn summary(
         &mut self,
         name: &str,
@@ -80,7 +82,7 @@ impl Samples {
         }
     }
 
-    /// Prometheus' text exposition format, version 0.0.4.
+    /// Renders the Prometheus text exposition format, version 0.0.4.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for (name, family) in &self.families {
@@ -100,7 +102,8 @@ impl Samples {
     }
 }
 
-/// The format can escape no control character but the line feed. The others become text such as `\u{1b}`, which keeps series apart.
+/// The line feed is the only control character that the format can escape. The others become text such as
+/// `\u{1b}`, which keeps series distinct.
 fn escape_label(value: &str) -> String {
     let lines = value.split('\n').map(|line| printable(line).replace('\\', "\\\\").replace('"', "\\\""));
     lines.collect::<Vec<_>>().join("\\n")

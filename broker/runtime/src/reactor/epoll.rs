@@ -13,7 +13,7 @@ const FAILURES: u32 = (libc::EPOLLERR | libc::EPOLLHUP) as u32;
 
 pub(super) struct Epoll {
     descriptor: OwnedFd,
-    /// Entries stay for the next socket with the same number, so that a wait allocates nothing.
+    /// Entries are reused by the next socket with the same descriptor, so that a wait does not allocate.
     interests: AHashMap<RawFd, Interest>,
 }
 
@@ -21,7 +21,8 @@ pub(super) struct Epoll {
 struct Interest {
     /// The slot of each waiting operation, and its events.
     waiters: Vec<(usize, u32)>,
-    /// A registration outlives its descriptor while a duplicate is open. This keeps its event from reaching the next socket with that number.
+    /// A registration outlives its descriptor while a duplicate is open. This keeps its event from reaching
+    /// the next socket with that number.
     generation: u32,
 }
 
@@ -50,7 +51,8 @@ impl Epoll {
         }
     }
 
-    /// Waits for at most `timeout`, and calls `complete` with each slot that is ready and its events or negated errno.
+    /// Waits for at most `timeout`, and calls `complete` with each slot that is ready and its events or
+    /// negated errno.
     pub fn wait(&mut self, timeout: Duration, mut complete: impl FnMut(usize, i32)) {
         let mut timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         if timeout_ms == 0 && !timeout.is_zero() && !self.is_ready_within(timeout) {
@@ -58,7 +60,7 @@ impl Epoll {
         }
         let mut events = [libc::epoll_event { events: 0, u64: 0 }; EVENTS];
         loop {
-            // SAFETY: `events` has room for `EVENTS` entries.
+            // SAFETY: `events` holds `EVENTS` entries.
             let count = unsafe {
                 libc::epoll_wait(self.descriptor.as_raw_fd(), events.as_mut_ptr(), EVENTS as i32, timeout_ms)
             };
@@ -74,11 +76,12 @@ impl Epoll {
         }
     }
 
-    /// For timeouts below the millisecond that `epoll_wait` resolves. Older kernels and seccomp profiles lack `epoll_pwait2`.
+    /// Handles timeouts below the millisecond resolution of `epoll_wait`. Older kernels and seccomp profiles
+    /// lack `epoll_pwait2`.
     fn is_ready_within(&self, timeout: Duration) -> bool {
         let mut polled = libc::pollfd { fd: self.descriptor.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         let timeout = libc::timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() };
-        // SAFETY: both structures live through the call.
+        // SAFETY: both structures outlive the call.
         unsafe { libc::ppoll(&mut polled, 1, &timeout, std::ptr::null()) != 0 }
     }
 
@@ -104,7 +107,7 @@ impl Interest {
             events: self.waiters.iter().fold(libc::EPOLLONESHOT as u32, |all, (_, events)| all | events),
             u64: u64::from(generation) << 32 | socket as u64,
         };
-        // SAFETY: `event` lives through the call.
+        // SAFETY: `event` outlives the call.
         let mut control =
             |operation| match unsafe { libc::epoll_ctl(epoll.as_raw_fd(), operation, socket, &mut event) } {
                 0 => Ok(()),
@@ -150,7 +153,7 @@ mod tests {
             (old.as_raw_fd(), old.try_clone(), UnixStream::pair().unwrap());
         epoll.add(number, 1, libc::EPOLLIN as u32).unwrap();
         epoll.remove(number, 1);
-        // SAFETY: `old` owns the number before and after.
+        // SAFETY: `old` owns the descriptor before and after the call.
         assert_eq!(unsafe { libc::dup2(new.as_raw_fd(), number) }, number);
         epoll.add(number, 2, libc::EPOLLIN as u32).unwrap();
         old_peer.write_all(&[0]).unwrap();

@@ -1,7 +1,8 @@
 //! A shard's event loop.
 //!
-//! - `turns`: runs the ready tasks, then enters the ring once;
-//! - `ring`, `timer`: the I/O operations and timers that tasks wait for; `epoll`: replaces io_uring where that is unavailable.
+//! - `event_loop`: runs the ready tasks, then enters the ring once;
+//! - `ring`, `timer`: the I/O operations and timers that tasks wait for; `epoll`: replaces io_uring where
+//!   that is unavailable.
 
 mod epoll;
 pub(crate) mod ring;

@@ -1,6 +1,8 @@
-//! A shard's own io_uring, for sockets and file I/O: all that a turn has asked for enters the kernel together, in the call that also waits.
+//! A shard's own io_uring, for sockets and file I/O. All operations of an event loop iteration are submitted
+//! by one system call, which also waits.
 //!
-//! An operation has a slot from its beginning until the kernel has ended it and its owner has taken note or gone. The slot keeps alive what the kernel uses.
+//! An operation occupies a slot until the kernel has completed it and its owner has dropped it. The slot
+//! keeps the file and buffer alive for the kernel.
 //!
 //! Without io_uring, epoll provides the readiness operations, and files do not use the ring.
 
@@ -22,12 +24,13 @@ use storage::disk::IoBuf;
 
 use super::epoll::Epoll;
 
-/// Operations that enter the kernel at once; more take another call. Twice as many results fit, and the kernel keeps the others until there is room.
+/// The size of the submission queue. More operations need another system call. The completion queue is twice
+/// as large, and the kernel buffers any overflow.
 const ENTRIES: u32 = 256;
-/// Names a result that nobody waits for.
+/// The `user_data` of entries whose completion is ignored.
 const NOBODY: u64 = u64::MAX;
 
-/// See the module.
+/// A shard's I/O driver and its operations in flight.
 pub(crate) struct Ring {
     driver: Driver,
     queued: RefCell<VecDeque<squeue::Entry>>,
@@ -41,7 +44,7 @@ enum Driver {
 
 struct Slot {
     state: State,
-    /// The file and the bytes of an operation on a file.
+    /// The file and buffer of a file operation.
     in_use: Option<(Rc<dyn Any>, Buffer)>,
 }
 
@@ -55,11 +58,12 @@ enum Buffer {
 enum State {
     Awaited(Option<Waker>),
     Ended(i32),
-    /// Its owner has gone.
+    /// The `Operation` was dropped before it completed.
     Abandoned,
 }
 
-/// Something that the kernel does; its result can be asked for again. If it is dropped, a wait for a socket is called off, and a file operation goes on to its end.
+/// An I/O operation, which may be polled again after completion. Dropping it cancels a socket poll, but a
+/// file operation runs to completion.
 pub(crate) struct Operation {
     ring: Rc<Ring>,
     slot: usize,
@@ -67,11 +71,13 @@ pub(crate) struct Operation {
 }
 
 impl Ring {
-    /// A ring for this thread, which writes to the eventfd `signal` while [`Ring::signal_results`] says so.
+    /// Creates a ring for this thread. It signals completions on the eventfd `signal` while enabled by
+    /// [`Ring::set_eventfd_enabled`].
     pub fn new(signal: RawFd, defers_results: bool) -> io::Result<Rc<Ring>> {
         let mut builder = IoUring::builder();
         if defers_results {
-            // From Linux 6.1 on, results are gathered when the shard asks for them, and nothing interrupts it before.
+            // Since Linux 6.1, completion work can be deferred until the shard enters the ring, instead of
+            // interrupting it.
             builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
         }
         let uring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
@@ -81,7 +87,7 @@ impl Ring {
         Ok(ring)
     }
 
-    /// One that supports only [`Ring::ready`].
+    /// Creates an epoll-backed ring, which supports only [`Ring::ready`].
     pub fn on_epoll() -> io::Result<Rc<Ring>> {
         Ok(Ring::with(Driver::Epoll(RefCell::new(Epoll::new()?))))
     }
@@ -94,14 +100,14 @@ impl Ring {
         matches!(self.driver, Driver::Uring(_))
     }
 
-    /// Whether the eventfd tells of results from now on.
+    /// Sets whether completions signal the eventfd.
     pub fn signal_results(&self, signals: bool) {
         let Driver::Uring(uring) = &self.driver else { return };
         let mut uring = uring.borrow_mut();
         if signals { uring.completion().enable_eventfd() } else { uring.completion().disable_eventfd() }
     }
 
-    /// Ends when the descriptor is ready for these events of poll(2), or has an error.
+    /// Completes when the descriptor is ready for the poll(2) `events`, or has an error.
     pub fn ready(self: &Rc<Self>, descriptor: RawFd, events: libc::c_short) -> Operation {
         let Driver::Epoll(epoll) = &self.driver else {
             return self.begin(descriptor, opcode::PollAdd::new(Fd(descriptor), events as u32).build(), None);
@@ -129,7 +135,7 @@ impl Ring {
         Ok(buffer.split_to(filled))
     }
 
-    /// Writes at a position, and ends with the number of bytes written.
+    /// Writes at a position. Completes with the number of bytes written.
     pub fn write(
         self: &Rc<Self>,
         file: Rc<impl AsRawFd + 'static>,
@@ -141,7 +147,7 @@ impl Ring {
         self.begin(file.as_raw_fd(), write.build(), Some((file, Buffer::Source { _bytes: bytes })))
     }
 
-    /// fdatasync(2).
+    /// The equivalent of fdatasync(2).
     pub fn sync_data(self: &Rc<Self>, file: Rc<impl AsRawFd + 'static>) -> Operation {
         let sync = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC);
         self.begin(file.as_raw_fd(), sync.build(), Some((file, Buffer::None)))
@@ -159,7 +165,7 @@ impl Ring {
         Operation { ring: Rc::clone(self), slot, descriptor }
     }
 
-    /// Hands over what is queued, waits for a result at most so long, and wakes the owners of all that have come.
+    /// Submits queued entries, waits up to `timeout` for a completion, and wakes the completed operations.
     pub fn enter(&self, mut patience: Duration) {
         let mut uring = match &self.driver {
             Driver::Uring(uring) => uring.borrow_mut(),
@@ -173,7 +179,7 @@ impl Ring {
             let entered = if is_all && !patience.is_zero() {
                 uring.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&Timespec::from(patience)))
             } else {
-                // SAFETY: there is no argument, and the entries are valid: see `fill`.
+                // SAFETY: no argument is passed, and the entries are valid; see `fill_submission_queue`.
                 unsafe {
                     uring.submitter().enter::<libc::sigset_t>(handed, 0, EnterFlags::GETEVENTS.bits(), None)
                 }
@@ -193,10 +199,11 @@ impl Ring {
         }
     }
 
-    /// Puts what is queued where the kernel finds it, as far as there is room; how many entries are there.
+    /// Moves as many queued entries as fit into the submission queue, and returns its length.
     fn fill(&self, uring: &mut IoUring) -> u32 {
         let (mut queued, mut submission) = (self.queued.borrow_mut(), uring.submission());
-        // SAFETY: the only memory that an entry names are the bytes in its slot. They stay there until its result has come, or for ever.
+        // SAFETY: an entry refers only to the buffer in its slot, which stays there until completion or is
+        // leaked.
         while queued.pop_front_if(|entry| unsafe { submission.push(entry) }.is_ok()).is_some() {}
         submission.len() as u32
     }
@@ -213,7 +220,7 @@ impl Ring {
         }
     }
 
-    /// Wakes everybody who waits.
+    /// Wakes the tasks of all pending operations.
     pub fn wake_all(&self) {
         for (_, slot) in self.slots.borrow_mut().iter_mut() {
             if let State::Awaited(waker) = &mut slot.state {
@@ -222,15 +229,17 @@ impl Ring {
         }
     }
 
-    /// Whether the kernel is at work on a file.
     pub fn uses_files(&self) -> bool {
         let is_at_work = |slot: &Slot| slot.in_use.is_some() && !matches!(slot.state, State::Ended(_));
         self.slots.borrow().iter().any(|(_, slot)| is_at_work(slot))
     }
 }
 
-/// Whether to ask for further results. The kernel gathers only so many at a time, signals none of the others, and raises a flag. That flag may also stay
-/// up with nothing behind it, until the next result comes: it counts only as long as asking brings something.
+/// Whether to enter the ring again for more completions.
+///
+/// The kernel posts a limited number per call, and sets a flag for the rest without signaling them. The flag
+/// can also stay set spuriously until the next completion, so it counts only if the last call returned
+/// completions.
 fn has_more(gathered: usize, is_flagged: bool) -> bool {
     is_flagged && gathered > 0
 }
@@ -269,7 +278,8 @@ impl Drop for Operation {
             epoll.borrow_mut().remove(self.descriptor, self.slot);
             slots.remove(self.slot);
         } else if slot.in_use.is_none() {
-            // As long as the kernel waits for a socket, it keeps that open. Whoever gets the slot next is queued behind this.
+            // A pending poll keeps the socket open. Any operation that reuses the slot is queued after this
+            // removal.
             let remove = opcode::PollRemove::new(self.slot as u64);
             self.ring.queued.borrow_mut().push_back(remove.build().user_data(NOBODY));
         }

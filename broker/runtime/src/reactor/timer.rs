@@ -1,4 +1,4 @@
-//! A shard's timers. The earliest of them bounds its sleep; they cost the kernel nothing else.
+//! A shard's timers. The earliest deadline bounds the event loop's sleep, so they need no kernel timers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::turns::{self, Turns};
 
-/// No process runs so long; a longer time might not fit into an [`Instant`].
+/// Caps durations, which could otherwise overflow an [`Instant`]. No process runs this long.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
-/// When a timer is due, and a number that no other has.
+/// A timer's deadline and unique id.
 type Key = (Instant, u64);
 
-/// All that are not due yet.
+/// The pending timers of a shard.
 #[derive(Default)]
 pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
@@ -23,7 +23,6 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// When the first one is due.
     pub fn next(&self) -> Option<Instant> {
         self.waiting.borrow().first_key_value().map(|((due, _), _)| *due)
     }
@@ -40,14 +39,15 @@ impl Timers {
     }
 }
 
-/// Ends after a time, and not before the shard has looked at its ring: with no time at all it lets others see what has come.
+/// A future that completes after a duration, but never before the shard has polled its ring. A zero duration
+/// thus lets other tasks process new I/O events.
 pub struct Timer {
     turns: Rc<Turns>,
     key: Key,
 }
 
 impl Timer {
-    /// One that begins now, on this thread's executor.
+    /// Starts a timer on this thread's executor.
     pub fn after(duration: Duration) -> Timer {
         let turns = turns::current();
         let Timers { waiting, count } = &turns.timers;

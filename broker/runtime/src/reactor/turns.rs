@@ -1,8 +1,10 @@
-//! The turns of a shard: run the tasks that are ready, then enter the kernel once.
+//! The event loop of a shard: each iteration runs the ready tasks, then enters the kernel once.
 //!
-//! Each time that glommio's own loop sleeps and wakes, it enters the kernel about ten times, sets two timers and interrupts the process's other cores
-//! (membarrier). So all of a shard's tasks run within one task of glommio's, which sleeps in [`Ring`]. glommio opens, resizes and closes files, and has the
-//! thread for what blocks. While such an operation is in progress ([`with_glommio`]) the shard sleeps in glommio, and the ring wakes it by an eventfd.
+//! Each time glommio's own loop sleeps and wakes, it makes about ten system calls, sets two timers and
+//! interrupts the process's other cores (membarrier). All of a shard's tasks therefore run inside one glommio
+//! task, which sleeps in [`Ring`]. glommio opens, resizes and closes files, and provides the thread for
+//! blocking calls. While such an operation is in progress ([`with_glommio`]), the shard sleeps in glommio,
+//! and the ring wakes it through an eventfd.
 //!
 //! On epoll, the same loop runs without glommio.
 
@@ -26,31 +28,31 @@ use glommio::io::BufferedFile;
 use super::ring::Ring;
 use super::timer::Timers;
 
-/// Tasks that are always ready keep the shard from its ring for so long, and for one more round of them.
+/// How long ready tasks may run before the ring is polled. The current round of tasks finishes first.
 const BUSY: Duration = Duration::from_micros(500);
-/// While glommio has operations in progress, it looks at them at least so often.
+/// The interval at which glommio is polled while it has operations in progress.
 const GLOMMIO_BUSY: Duration = Duration::from_micros(100);
-/// Without any it gets a turn so often: it closes the files that were dropped.
+/// The interval at which glommio is polled otherwise, so that it closes dropped files.
 const GLOMMIO_IDLE: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Turns>>> = const { RefCell::new(None) };
 }
 
-/// What one thread has for its turns.
+/// The event loop state of one thread.
 pub(crate) struct Turns {
     pub ring: Rc<Ring>,
     pub timers: Timers,
     ready: RefCell<VecDeque<Runnable>>,
     remote: Arc<Remote>,
-    /// glommio's task, while it sleeps there.
+    /// The waker of the enclosing glommio task, while the loop sleeps in glommio.
     sleeper: Cell<Option<Waker>>,
     glommio_operations: Cell<usize>,
 }
 
 /// Tasks that other threads have woken.
 struct Remote {
-    /// What is left when the shard has ended is not dropped: only its thread may do that.
+    /// Tasks that remain after the shard has stopped are leaked, because only its thread may drop them.
     woken: Mutex<Vec<ManuallyDrop<Runnable>>>,
     /// The eventfd that the shard's ring polls.
     signal: File,
@@ -59,13 +61,14 @@ struct Remote {
     sleeps_in_glommio: AtomicBool,
 }
 
-/// Those of this thread, which has to be an executor's.
+/// Returns this thread's event loop. Panics outside an executor thread.
 #[inline]
 pub(crate) fn current() -> Rc<Turns> {
     CURRENT.with_borrow(Clone::clone).expect("this is the thread of an executor")
 }
 
-/// Awaits what glommio's own rings or its helper thread carry out. Without this such a future goes on once a second.
+/// Awaits an operation of glommio's rings or blocking thread. Without this wrapper, such a future makes
+/// progress only once a second.
 pub async fn with_glommio<F: Future>(future: F) -> F::Output {
     struct InProgress(Rc<Turns>);
     impl Drop for InProgress {
@@ -79,7 +82,7 @@ pub async fn with_glommio<F: Future>(future: F) -> F::Output {
 }
 
 fn eventfd(flags: libc::c_int) -> io::Result<File> {
-    // SAFETY: a plain call; the descriptor is new, and nobody else has it.
+    // SAFETY: the call takes no pointers. The descriptor is new, and has no other owner.
     unsafe {
         let descriptor = libc::eventfd(0, libc::EFD_CLOEXEC | flags);
         if descriptor < 0 { Err(io::Error::last_os_error()) } else { Ok(File::from_raw_fd(descriptor)) }
@@ -87,11 +90,11 @@ fn eventfd(flags: libc::c_int) -> io::Result<File> {
 }
 
 fn raise(mut eventfd: &File) {
-    eventfd.write_all(&1u64.to_ne_bytes()).expect("the counter of an eventfd does not run full");
+    eventfd.write_all(&1u64.to_ne_bytes()).expect("the counter of an eventfd does not overflow");
 }
 
 impl Remote {
-    /// A task of this shard was woken, on whatever thread.
+    /// Schedules a woken task of this shard. May be called from any thread.
     fn schedule(self: &Arc<Self>, task: Runnable) {
         let here = CURRENT.try_with(|current| current.borrow().clone()).ok().flatten();
         if let Some(turns) = here.filter(|turns| Arc::ptr_eq(&turns.remote, self)) {
@@ -104,7 +107,8 @@ impl Remote {
         drop(woken);
         if is_first {
             raise(&self.signal);
-            // The ring would pass it on, but Linux defers an eventfd signal that is caused by another one for an RCU grace period: about 10 ms.
+            // The ring would forward the wakeup, but Linux defers an eventfd signal that is caused by another
+            // one for an RCU grace period, about 10 ms.
             if self.sleeps_in_glommio.load(SeqCst) {
                 raise(&self.glommio_signal);
             }
@@ -113,16 +117,16 @@ impl Remote {
 }
 
 impl Turns {
-    /// Those of this thread, which runs an executor of glommio's.
+    /// Creates the event loop for a thread that runs a glommio executor.
     pub fn new(defers_results: bool) -> io::Result<Rc<Turns>> {
         let signal = eventfd(0)?;
-        // SAFETY: the descriptor is new, and nobody else has it.
+        // SAFETY: the descriptor is new, and has no other owner.
         let signalled = unsafe { BufferedFile::from_raw_fd(signal.try_clone()?.into_raw_fd()) };
         let turns = Turns::with(Ring::new(signal.as_raw_fd(), defers_results)?, signal)?;
         let sleeping = Rc::downgrade(&turns);
         glommio::spawn_local(async move {
             loop {
-                // A read that was interrupted costs a look too many.
+                // An interrupted read only causes a spurious wakeup.
                 let _ = signalled.read_at(0, size_of::<u64>()).await;
                 let Some(turns) = sleeping.upgrade() else { return };
                 turns.wake();
@@ -132,7 +136,7 @@ impl Turns {
         Ok(turns)
     }
 
-    /// Those of a thread without glommio. [`Turns::run`] then completes in one poll.
+    /// Creates the event loop for a thread without glommio. [`EventLoop::run`] then completes in one poll.
     pub fn on_epoll() -> io::Result<Rc<Turns>> {
         Turns::with(Ring::on_epoll()?, eventfd(0)?)
     }
@@ -153,7 +157,7 @@ impl Turns {
         }))
     }
 
-    /// Starts a task, which runs until its first wait at once.
+    /// Spawns a task and polls it once immediately.
     pub fn spawn<F: Future + 'static>(&self, future: F) -> Task<F::Output> {
         let remote = Arc::clone(&self.remote);
         let (runnable, task) = async_task::spawn_local(future, move |task| remote.schedule(task));
@@ -161,17 +165,16 @@ impl Turns {
         task
     }
 
-    /// An operation of glommio's begins.
     pub fn glommio_begun(&self) {
         self.glommio_operations.update(|count| count + 1);
     }
 
-    /// It has ended, or was dropped.
+    /// Called when a glommio operation completes or is dropped.
     pub fn glommio_ended(&self) {
         self.glommio_operations.update(|count| count - 1);
     }
 
-    /// Makes turns until `main` has ended. A shard without work looks for some for as long as `spin` before it sleeps.
+    /// Runs the loop until `main` completes. An idle shard busy-polls for `spin` before it sleeps.
     pub async fn run<F: Future + 'static>(self: Rc<Self>, spin: Duration, main: F) -> F::Output {
         CURRENT.set(Some(Rc::clone(&self)));
         self.spawn(Rc::clone(&self).take_remote_wakes()).detach();
@@ -211,7 +214,7 @@ impl Turns {
         self.ready.borrow_mut().pop_front()
     }
 
-    /// Runs tasks in the order in which they were woken; the time afterwards.
+    /// Runs ready tasks in wake order, and returns the current time.
     fn run_ready(&self, began: Instant) -> Instant {
         loop {
             let round = self.ready.borrow().len();
@@ -225,9 +228,10 @@ impl Turns {
         }
     }
 
-    /// Lets glommio look at its rings, and sleep until something happens there or in ours.
+    /// Yields to glommio, which sleeps until there is an event in its rings or the shard's, or `timeout`
+    /// expires.
     async fn sleep_in_glommio(&self, patience: Duration) {
-        // In this order: a result is either found now, or signalled.
+        // The order matters: a completion is either reaped now or signaled.
         self.remote.sleeps_in_glommio.store(true, SeqCst);
         self.ring.signal_results(true);
         self.ring.enter(Duration::ZERO);
@@ -237,7 +241,8 @@ impl Turns {
             if std::mem::replace(&mut has_slept, true) {
                 return Poll::Ready(());
             }
-            // glommio does not look while a task is ready, so this one is woken through its ring.
+            // glommio does not poll its rings while a task is ready, so this task is woken through the
+            // eventfd instead of its waker.
             if patience.is_zero() || !self.is_idle() || timer.as_mut().poll(cx).is_ready() {
                 raise(&self.remote.glommio_signal);
             }
@@ -258,7 +263,8 @@ impl Turns {
     async fn take_remote_wakes(self: Rc<Self>) {
         let mut signal = &self.remote.signal;
         loop {
-            // Whatever these say, a look does no harm. The signal is lowered first: who comes after the look raises it again.
+            // Errors are ignored, because a spurious check is harmless. The eventfd is cleared before
+            // draining, so a later wakeup signals it again.
             let _ = self.ring.ready(signal.as_raw_fd(), libc::POLLIN).await;
             let _ = signal.read(&mut [0; size_of::<u64>()]);
             let mut woken = self.remote.woken.lock().expect("no panic while locked");
@@ -266,7 +272,8 @@ impl Turns {
         }
     }
 
-    /// Drops the tasks that are ready or wait for the ring or a timer, which closes their sockets. No write outlasts the shard.
+    /// Drops the tasks that are ready or wait for the ring or a timer, which closes their sockets. No write
+    /// outlasts the shard.
     fn end(&self) {
         self.ring.wake_all();
         self.timers.wake_all();

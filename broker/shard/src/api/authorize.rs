@@ -1,4 +1,5 @@
-//! What a handler asks before it does something. The table of requests names the rights that each handler may ask for.
+//! Authorization and quota checks for handlers. The request table lists the permissions that each handler may
+//! check.
 
 use broker_engine::data::partitions::{self, TopicName};
 use coord::metadata::{MetadataImage, TopicImage};
@@ -12,7 +13,7 @@ use super::call::{Call, Right, RulesSource};
 use super::quotas::{self, MutationQuota};
 use crate::security::authorize::Authority;
 
-/// The error of a resource that may not be used.
+/// The error code for denied access to a resource type.
 pub fn refusal(resource_type: ResourceType) -> ErrorCode {
     match resource_type {
         ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -26,7 +27,7 @@ pub fn refusal(resource_type: ResourceType) -> ErrorCode {
 }
 
 impl Call {
-    /// Asks the authorizer something, or several things.
+    /// Runs a closure with the authorizer for this request.
     pub fn ask<R>(&self, ask: impl FnOnce(Authority<'_>) -> R) -> R {
         let (live, image) = (self.shard.live(), self.shard.image());
         let rules = match &self.rules {
@@ -36,7 +37,7 @@ impl Call {
         ask(Authority { rules, acls: &image.security().acls, session: &self.session })
     }
 
-    /// Refuses what the client may not do, with the error of that type of resource.
+    /// Authorizes an operation. A denial returns the error code of the resource type.
     pub fn check(
         &self,
         operation: Operation,
@@ -55,24 +56,24 @@ impl Call {
         is_allowed.then_some(()).ok_or_else(|| refusal(resource_type))
     }
 
-    /// The same for something that is done to the cluster as a whole.
+    /// Authorizes an operation on the cluster resource.
     pub fn check_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
         self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether the client hears of a resource: what is refused is left out, and not told of.
+    /// Whether to include a resource in a listing. Denials are not logged.
     pub fn shows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.note_right(operation, resource_type);
         self.ask(|authority| authority.shows(operation, resource_type, name))
     }
 
-    /// What the client may do with a resource, as bits.
+    /// The client's authorized operations on a resource, as a bit field.
     pub fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         self.ask(|authority| authority.operations(resource_type, name))
     }
 
-    /// Notes that the client has used something that may have a quota, and does not read it for a while if that was too much. Returns the throttle
-    /// time in milliseconds: the longer of this quota's and that of `request_percentage`.
+    /// Records usage against a quota, and pauses the connection if the quota is exceeded. Returns the
+    /// throttle time in milliseconds: the longer of this quota's and that of `request_percentage`.
     pub fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
         if !self.has_quotas() {
             return 0;
@@ -82,7 +83,7 @@ impl Call {
         self.throttle_time_ms.get()
     }
 
-    /// The most that one answer to the client may bring.
+    /// The largest fetch response that the client's quota allows.
     pub fn most_at_once(&self) -> usize {
         match self.has_quotas() {
             true => quotas::most_at_once(&self.shard, &self.session, &self.client_id()),
@@ -90,12 +91,13 @@ impl Call {
         }
     }
 
-    /// Whether there may be some for the client: nodes and operators have none.
+    /// Whether any quota may apply to the client. Nodes and operators are exempt.
     fn has_quotas(&self) -> bool {
         !self.session.is_node && !self.shard.image().security().quotas.is_empty()
     }
 
-    /// The client's `controller_mutation_rate` (KIP-599), if it has one. From version `strict_from` on, mutations over the quota are rejected.
+    /// The client's `controller_mutation_rate` (KIP-599), if it has one. From version `strict_from` on,
+    /// mutations over the quota are rejected.
     pub fn mutation_quota(&self, strict_from: i16) -> Option<MutationQuota> {
         if !self.has_quotas() {
             return None;
@@ -103,14 +105,16 @@ impl Call {
         MutationQuota::find(&self.shard, &self.session, &self.client_id(), self.version >= strict_from)
     }
 
-    /// Charges one mutation per topic, given as its number of partitions, and pauses the connection for the throttle time.
+    /// Charges one mutation per topic, given as its number of partitions, and pauses the connection for the
+    /// throttle time.
     pub async fn charge_mutations(&self, quota: MutationQuota, partitions: Vec<usize>) -> Admission {
         let admission = quota.charge(&self.shard, partitions).await;
         self.pause(admission.throttle_time_ms);
         admission
     }
 
-    /// Stops reading from the client's connection, if it is connected to this node, and has the response say so (KIP-219).
+    /// Stops reading from the client's connection, if it is on this node, and reports the throttle time in
+    /// the response (KIP-219).
     pub fn pause(&self, throttle_time_ms: i32) {
         self.throttle_time_ms.set(self.throttle_time_ms.get().max(throttle_time_ms));
         if let Some(connection) = &self.connection {
@@ -118,7 +122,8 @@ impl Call {
         }
     }
 
-    /// Finds a topic to which something is to be done. Whether it exists is told to those only who may do that.
+    /// Looks up a topic and authorizes `operation` on it. Unauthorized clients do not learn whether a topic
+    /// name exists.
     pub fn find_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -145,14 +150,15 @@ impl Call {
         name: TopicName<'_>,
     ) -> Result<&'i TopicImage, ErrorCode> {
         let topic = self.find_topic(image, Operation::Read, name)?;
-        // Their records hold every znode or schema, whatever its ACLs, and the secret behind session passwords.
+        // Their records hold every znode or schema, whatever its ACLs, and the secret behind session
+        // passwords.
         if matches!(&*topic.name, coord::names::ZNODES_TOPIC | coord::names::SCHEMAS_TOPIC) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         Ok(topic)
     }
 
-    /// The table of requests says what each of them needs: a handler that asks for something else makes it wrong.
+    /// Asserts that the request table lists the permission that the handler checks.
     fn note_right(&self, operation: Operation, resource_type: ResourceType) {
         debug_assert!(
             self.served.needs.contains(&Right { operation, resource_type }),

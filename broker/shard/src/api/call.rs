@@ -1,4 +1,4 @@
-//! One request on its way through its handler.
+//! The context of a request in progress, and the row type of the request table.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -24,48 +24,43 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::call";
 
-/// The node that answers a request.
+/// The kind of node that handles a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnsweredBy {
-    /// The broker that the client sends it to. A node that is a controller only does not serve it, because it holds no partitions and coordinates no
-    /// groups.
+    /// The receiving broker. Controller-only nodes do not serve the request, because they host no partitions
+    /// or groups.
     Broker,
-    /// The node that the client sends it to, whatever its roles are. With the requests for the active controller these are what Kafka serves on its
-    /// controllers' listener (KIP-919).
+    /// The receiving node, whatever its roles. Together with `ActiveController`, these are the requests that
+    /// Kafka serves on the controller listener (KIP-919).
     AnyNode,
-    /// The active controller. Every other node passes the request on.
+    /// The active controller. Other nodes forward the request.
     ActiveController,
 }
 
-/// Something that a client may be allowed to do.
+/// An ACL operation on a type of resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Right {
-    /// The operation.
     pub operation: Operation,
-    /// The type of what it is done to.
     pub resource_type: ResourceType,
 }
 
 /// One row of the table of supported requests.
 pub struct Served {
-    /// Which request.
     pub key: ApiKey,
-    /// The lowest version that clients are told.
+    /// The lowest advertised version.
     pub min_version: i16,
-    /// The highest version that clients are told.
+    /// The highest advertised version.
     pub max_version: i16,
-    /// The node that answers.
     pub answered_by: AnsweredBy,
-    /// The rights that its handler asks for; `docs/protocol.md` lists them for people.
+    /// The permissions that the handler checks, as documented in `docs/protocol.md`.
     pub needs: &'static [Right],
-    /// Whether all of it works. If not, clients hear of it only with `unstable_api_versions_enable`.
+    /// Whether the API is fully supported. If not, it is advertised only with `unstable_api_versions_enable`.
     pub is_stable: bool,
-    /// The function that answers.
     pub handler: fn(Call) -> LocalBoxFuture<'static, DispatchOutcome>,
 }
 
 impl Served {
-    /// Whether a node with these settings lets clients know of it.
+    /// Whether a node with this configuration advertises the API.
     pub fn is_offered(&self, config: &Config) -> bool {
         match self.is_telemetry() {
             true => config.client_metrics_enable,
@@ -73,12 +68,12 @@ impl Served {
         }
     }
 
-    /// Whether it is one of the requests for client metrics (KIP-714).
+    /// Whether this is a client metrics API (KIP-714).
     pub fn is_telemetry(&self) -> bool {
         matches!(self.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
     }
 
-    /// Whether it needs no permission other than to describe.
+    /// Whether the API needs only Describe or DescribeConfigs permissions.
     pub fn only_describes(&self) -> bool {
         self.needs
             .iter()
@@ -86,30 +81,28 @@ impl Served {
     }
 }
 
-/// Whether this node serves a request of the table.
+/// Whether this node's roles allow it to serve the API.
 pub fn is_served_here(shard: &Shard, served: &Served) -> bool {
     shard.config().process_roles.broker() || served.answered_by != AnsweredBy::Broker
 }
 
 /// A request that has been routed to its handler.
 pub struct Call {
-    /// The shard that has the connection.
+    /// The shard that owns the connection.
     pub shard: Rc<Shard>,
-    /// Where it came from; none if another node of the cluster has passed it on to this one, the active controller.
+    /// `None` for internal requests, such as those forwarded to the active controller.
     pub connection: Option<Rc<Connection>>,
-    /// The broker that the client has sent it to.
+    /// The broker that received the request from the client.
     pub received_by: BrokerId,
-    /// Who the client is.
+    /// The client's authenticated identity.
     pub session: Arc<Session>,
-    /// Its row in the table of requests.
+    /// The request's row in the request table.
     pub served: &'static Served,
-    /// What is asked.
     pub key: ApiKey,
-    /// In which version; the answer has the same.
+    /// The API version of the request and its response.
     pub version: i16,
-    /// Ties the answer to the request.
     pub correlation_id: i32,
-    /// The authorizer rules that apply to it.
+    /// The authorizer rules that apply to the request.
     pub rules: RulesSource,
     /// The longest pause of the connection that this request has caused; the response reports at least this.
     pub throttle_time_ms: Cell<i32>,
@@ -117,18 +110,17 @@ pub struct Call {
     pub(super) body_at: usize,
 }
 
-/// Whose authorizer rules decide on a request.
+/// The source of the authorizer rules for a request.
 pub enum RulesSource {
-    /// This node's.
+    /// This node's rules.
     Local,
-    /// These, such as those of the node that forwarded it; none if ACLs are not enforced.
+    /// Explicit rules, such as those of the forwarding node. `None` if ACLs are not enforced.
     Given(Option<Arc<Rules>>),
 }
 
-/// What a handler returns.
 pub type Answer = Result<DispatchOutcome, Refusal>;
 
-/// A handler's future in the form that a connection polls. A refused request costs the client its connection.
+/// Boxes a handler's future for the connection to poll. An error closes the connection.
 pub fn boxed(handler: impl Future<Output = Answer> + 'static) -> LocalBoxFuture<'static, DispatchOutcome> {
     Box::pin(handler.map(outcome))
 }
@@ -138,7 +130,8 @@ fn outcome(answer: Answer) -> DispatchOutcome {
 }
 
 impl Call {
-    /// A request that this broker has received, and not on a connection. `body_bytes` stand behind its header.
+    /// Creates a call that this broker received, with no connection set. `body_bytes` is the length of the
+    /// frame after the header.
     pub fn new(
         shard: &Rc<Shard>,
         session: Arc<Session>,
@@ -163,29 +156,29 @@ impl Call {
         }
     }
 
-    /// Reads the request; what it borrows lives in the frame. Bytes after it are ignored, as Kafka does.
+    /// Decodes the request body, borrowing from the frame. Trailing bytes are ignored, as in Kafka.
     pub fn decode<'a, M: Request<'a>>(&'a self) -> Result<M, Refusal> {
         let mut body = Decoder::new(&self.frame[self.body_at..]);
         M::decode(&mut body, self.version).map_err(|error| Refusal::malformed(self.key.name(), error))
     }
 
-    /// The name that the client has given itself in the request's header; empty if none.
+    /// The client id in the request header, or an empty string.
     pub fn client_id(&self) -> Cow<'_, str> {
         let header = decode_request_header(&self.frame).map(|(header, _)| header);
         header.ok().and_then(|header| header.client_id).unwrap_or_default()
     }
 
-    /// The client's address; that of nobody if a node of the cluster asks for itself.
+    /// The client's address. Unspecified for a node's own requests.
     pub fn client_address(&self) -> IpAddr {
         self.session.client_address
     }
 
-    /// The name of the listener that the client has come to: it is told of addresses under that name.
+    /// The name of the listener that the client connected to, which selects the advertised addresses.
     pub fn listener(&self) -> &str {
         &self.session.listener
     }
 
-    /// This broker's listener that the client has come to.
+    /// The local listener that the client connected to, or the main listener if there is no connection.
     pub fn own_listener(&self) -> &ClientListener {
         let broker = &self.shard.broker;
         self.connection
@@ -193,45 +186,46 @@ impl Call {
             .map_or(broker.main_listener(), |connection| broker.listener(connection.listener))
     }
 
-    /// Notes that the request needs this shard: a connection may move to where most of its requests go.
+    /// Records that the request needs the shard `owner`. A connection may move to the shard that serves most
+    /// of its requests.
     pub fn note_call(&self, owner: ShardId) {
         if let Some(connection) = &self.connection {
             connection.note_call(owner, self.shard.count());
         }
     }
 
-    /// The request as it came, without its length.
+    /// The raw request, without its length prefix.
     pub fn frame(&self) -> Bytes {
         self.frame.clone()
     }
 
-    /// How long the request is.
     pub fn frame_bytes(&self) -> usize {
         self.frame.len()
     }
 
-    /// The request without its header, to outlive the call or to go to another shard.
+    /// The request body, which can outlive the call or move to another shard.
     pub fn body(&self) -> Bytes {
         self.frame.slice(self.body_at..)
     }
 
-    /// A part of the request (a slice that [`Call::decode`] gave) that outlives it and may go to another shard.
+    /// Converts a slice borrowed by [`Call::decode`] into `Bytes`, which can outlive the call or move to
+    /// another shard.
     pub fn share(&self, part: &[u8]) -> Bytes {
         self.frame.slice_ref(part)
     }
 
-    /// Lets go of the request's memory, as far as nothing shares it. What has been read from the request is gone, too.
+    /// Drops this call's reference to the request buffer. The request cannot be decoded afterwards.
     pub fn let_go_of_frame(&mut self) {
         self.frame = Bytes::new();
         self.body_at = 0;
     }
 
-    /// The answer as it goes to the client.
+    /// Encodes the response in the request's version.
     pub fn respond<'a, M: Message<'a>>(&self, response: &M) -> Answer {
         self.respond_in_version(response, self.version)
     }
 
-    /// The answer in another version than the request's, which only ApiVersions may need.
+    /// Encodes the response in the given version. Only ApiVersions needs one that differs from the request's.
     pub fn respond_in_version<'a, M: Message<'a>>(&self, response: &M, version: i16) -> Answer {
         let throttled = match self.throttle_time_ms.get() > response.throttle_time_ms() {
             true => response.with_throttle_time_ms(self.throttle_time_ms.get()),
@@ -247,17 +241,16 @@ impl Call {
     }
 }
 
-/// Why a request gets no answer but costs the client its connection.
+/// An error that closes the connection without a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal(String);
 
 impl Refusal {
-    /// A refusal with its reason, for the log.
+    /// `reason` is logged.
     pub fn new(reason: impl Into<String>) -> Self {
         Refusal(reason.into())
     }
 
-    /// The bytes are not what they claim to be.
     pub fn malformed(what: &str, error: impl fmt::Display) -> Self {
         Refusal(format!("malformed request ({what}): {error}"))
     }

@@ -1,4 +1,4 @@
-//! A request's way from its handler to its coordinator, which may be on another shard, and back.
+//! Routes a request from its handler to its coordinator, which may be on another shard.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::api::coordinate";
 
-/// A request on its way to the shard of its coordinator: the body as it came, and who sent it.
+/// An encoded request body and its sender, in a form that can move to the coordinator's shard.
 #[derive(Debug, Clone)]
 pub struct CoordinatorRequest {
     body: Bytes,
@@ -35,7 +35,6 @@ pub struct CoordinatorRequest {
 }
 
 impl CoordinatorRequest {
-    /// The request of `call`.
     pub fn of(call: &Call) -> Self {
         CoordinatorRequest {
             body: call.body(),
@@ -45,7 +44,7 @@ impl CoordinatorRequest {
         }
     }
 
-    /// The request of `call` with `message` in place of what came.
+    /// Like `from_call`, with `message` replacing the original body.
     pub fn changed<'a>(call: &Call, message: &impl Request<'a>) -> Result<Self, Refusal> {
         let mut encoder = Encoder::new();
         let encoded = message.encode(&mut encoder, call.version);
@@ -53,7 +52,7 @@ impl CoordinatorRequest {
         Ok(CoordinatorRequest { body: encoder.finish_contiguous(), ..CoordinatorRequest::of(call) })
     }
 
-    /// Has `decide` look at the request as coordinators are told of one. `shard` is that of the coordinator.
+    /// Calls `decide` with the request's context. `shard` is the coordinator's shard.
     pub fn decided_by<R>(
         &self,
         shard: &Shard,
@@ -77,24 +76,24 @@ impl CoordinatorRequest {
         })
     }
 
-    /// Reads the body, which the handler has read before.
+    /// Decodes the body, which the handler has already validated.
     pub fn decode<'a, M: Request<'a>>(&'a self) -> M {
         let decoded = M::decode(&mut Decoder::new(&self.body), self.version);
         decoded.expect("the handler has decoded the same bytes")
     }
 }
 
-/// Whether a request may have to wait for others of its group.
+/// Whether a reply may have to wait for other members of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// The answer comes with the coordinator's first output.
+    /// The reply is part of the coordinator's first output.
     None,
-    /// It may come later, or never if the client is gone by then.
+    /// The reply may come later, or never if the client disconnects first.
     UntilAnswered,
 }
 
-/// Has the coordinator of `key` (the id of a group, say) decide on a request. The answer is durable: nothing that it says is lost by a crash. The
-/// error is that of the whole request.
+/// Submits a request to the coordinator of `key`, such as a group id. The reply reflects only durable state.
+/// An error applies to the whole request.
 pub async fn submit<C: Coordinator, F>(
     call: &Call,
     key: &str,
@@ -107,7 +106,7 @@ where
     F: FnOnce(&mut C, &RequestContext<'_>, &CoordinatorRequest) -> OutputOf<C> + Send + 'static,
 {
     let home = home_of::<_, C>(&*call.shard, key)?;
-    // Dropped with this future when the client goes away.
+    // The sender is dropped with this future when the client disconnects.
     let (_client, client_is_gone) = match patience {
         Patience::None => (None, None),
         Patience::UntilAnswered => {
@@ -125,7 +124,7 @@ where
     call.shard.mesh.call(home.owner, coordinate).await
 }
 
-/// Asks the coordinator of `key` for something that changes nothing.
+/// Runs a read-only query on the coordinator of `key`.
 pub async fn read<C: Coordinator, R: Send + 'static>(
     call: &Call,
     key: &str,
@@ -142,8 +141,9 @@ where
     call.shard.mesh.call(home.owner, read).await
 }
 
-/// Asks the coordinators of many keys, each coordinator once: `look` gets the places in `keys` of those that are its own, and answers
-/// with as many rows. The answer has a row for each key.
+/// Queries the coordinators of many keys, each coordinator once, and returns one result per key.
+///
+/// `query` receives the indexes into `keys` that belong to its coordinator, and returns one row for each.
 pub async fn read_keys<C: Coordinator, R, F>(
     call: &Call,
     keys: &[Cow<'_, str>],
@@ -180,7 +180,7 @@ where
     rows
 }
 
-/// Places of keys, and what their coordinator says of them.
+/// The key indexes that belong to one coordinator, and its result for them.
 type FoundAt<R> = (Vec<usize>, Result<Vec<R>, ErrorCode>);
 
 async fn read_homes<C: Coordinator, R>(
@@ -200,7 +200,8 @@ where
     found
 }
 
-/// Asks all coordinators of the broker, in the order of their partitions; one that does not serve is the error of all.
+/// Queries all coordinators on this broker, and returns the results in partition order. Fails if any of them
+/// is unavailable.
 pub async fn read_everywhere<C: Coordinator, R, F>(shard: &Rc<Shard>, look: F) -> Result<Vec<R>, ErrorCode>
 where
     Shard: CoordinatorHost<C>,
@@ -215,11 +216,11 @@ where
                 let index = partition.index;
                 match ask::read(&shard, index, look.clone()).await {
                     Ok(row) => found.push((index, row)),
-                    // It has gone meanwhile, and what it coordinated with it.
+                    // The coordinator has been unloaded, so its keys are no longer this broker's.
                     Err(ErrorCode::NOT_COORDINATOR) => {}
                     Err(code) => return Err(code),
                 }
-                // With many groups this takes a while.
+                // A query over many groups can be slow.
                 broker_runtime::yield_now().await;
             }
             Ok(found)
@@ -231,13 +232,13 @@ where
     Ok(found.into_iter().map(|(_, found)| found).collect())
 }
 
-/// The coordinator has answered another question than it was asked, which is a fault of ours.
+/// Reports a reply of the wrong type, which is a bug in the broker.
 pub fn mismatch(call: &Call, reply: &impl Debug) -> Refusal {
     broker_log::error!(request = call.key.name(), ?reply, "unexpected response type from coordinator");
     Refusal::new(format!("the coordinator returned no response to {}", call.key.name()))
 }
 
-/// An address as Java prints one, which is how Kafka shows a client's host.
+/// Formats an address like Java's `InetAddress`, as Kafka does for a client's host.
 fn java_address(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => format!("/{address}"),

@@ -1,12 +1,14 @@
-//! Answers in parts: rows of one topic that come from several places are told under one name.
+//! Merges partial responses, so that rows for the same topic appear under one name.
 
 use std::borrow::Cow;
 
 use ahash::AHashMap;
 
-/// Adds `rows` to `into`: a row whose name is there already is handed to `join`, the others are appended.
+/// Adds `rows` to `into`. A row whose name is already present is passed to `join`, and the others are
+/// appended.
 ///
-/// A request may name a topic as often as it likes, so looking through all of `into` for each row would be a stranger's way to keep a shard busy.
+/// Uses a hash index, because with a linear search per row an untrusted client could stall a shard by listing
+/// many topics.
 pub fn merge_by_name<T>(
     into: &mut Vec<T>,
     rows: Vec<T>,

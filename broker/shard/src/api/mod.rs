@@ -1,9 +1,12 @@
-//! What all request handlers use, and the handlers whose load grows with the rate of records.
+//! Infrastructure for all request handlers, and the handlers whose load grows with the record rate.
 //!
-//! - `call`: one request in progress; `authorize`: permission checks; `quotas`: throttles clients that exceed a quota;
-//! - `coordinate`: routes a request to its coordinator's shard; `merge`: combines the responses of several shards;
+//! - `call`: one request in progress; `authorize`: permission checks; `quotas`: throttles clients that exceed
+//!   a quota;
+//! - `coordinate`: routes a request to its coordinator's shard; `merge`: combines the responses of several
+//!   shards;
 //! - `old_versions`: error codes for clients that predate them;
-//! - `records`, `share`, `offsets`, `transactions`: the handlers; `record_path`: their entry points for the table of requests.
+//! - `records`, `share`, `offsets`, `transactions`: the handlers; `record_path`: their entry points for the
+//!   table of requests.
 
 pub mod authorize;
 pub mod call;

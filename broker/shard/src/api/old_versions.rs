@@ -1,9 +1,10 @@
-//! Errors for clients of versions that do not know them.
+//! Replacements for error codes that older API versions do not have.
 
 use protocol::ErrorCode;
 
-/// What a client is told whose disk error it is. KAFKA_STORAGE_ERROR came with version 4 of Produce and version 6 of Fetch; older clients take it for an unknown
-/// error and give up. NOT_LEADER_OR_FOLLOWER makes them do what is right for both: look who leads, and try again.
+/// Maps KAFKA_STORAGE_ERROR to NOT_LEADER_OR_FOLLOWER for clients before Produce v4 or Fetch v6. They would
+/// treat it as an unknown error and give up, whereas the replacement makes them refresh their metadata and
+/// retry.
 ///
 /// Source: `KafkaApis.handleFetchRequest`, the comments of `ProduceRequest.json`.
 pub fn storage_error(error: ErrorCode, is_known: bool) -> ErrorCode {
@@ -13,8 +14,8 @@ pub fn storage_error(error: ErrorCode, is_known: bool) -> ErrorCode {
     }
 }
 
-/// What a client is told whose producer was fenced by its transaction coordinator. Before PRODUCER_FENCED (KIP-588) there was one error for that and for stale
-/// batches.
+/// Maps PRODUCER_FENCED (KIP-588) to INVALID_PRODUCER_EPOCH, which older versions use for both fencing and
+/// stale batches.
 pub fn producer_fenced(error: ErrorCode, is_known: bool) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if !is_known => ErrorCode::INVALID_PRODUCER_EPOCH,

@@ -1,8 +1,9 @@
-//! Quotas of clients in force: a client that has used too much is not read for a while. It costs no thread and no queue, and its answers leave at once.
+//! Client quota enforcement. The broker responds immediately and then stops reading from a client that
+//! exceeds its quota, so throttling needs no thread or queue.
 //!
-//! All connections of an entity share its quota, on whatever shard they are. What was used is added up on the entity's home, a shard that its name chooses, which tells
-//! the others how long to wait; a wait may be late by one request, unless the usage on one shard alone
-//! exceeds the quota. Where nobody has a quota this costs one look.
+//! All connections of an entity share its quota across shards. Usage is summed on an owner shard, chosen by a
+//! hash of the entity, which reports the throttle time back. Throttling may therefore lag by one request,
+//! unless the usage on one shard alone exceeds the quota. Without any quotas, the cost is a single check.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use crate::security::Session;
 use crate::shard::Shard;
 use crate::shard::quotas::Limited;
 
-/// Who has used too much processor time waits for so long at a time, as in Kafka.
+/// The maximum throttle time for `request_percentage`, as in Kafka.
 const REQUEST_WAIT_MS_MAX: i64 = 1_000;
 
 /// A client's `controller_mutation_rate` for one request (KIP-599).
@@ -38,7 +39,8 @@ impl MutationQuota {
         Some(MutationQuota { entity, partitions_per_second, is_strict })
     }
 
-    /// Charges mutations of so many partitions each. Unlike the other quotas it waits for the shard that has the budget, so no request slips through.
+    /// Charges one mutation per element, given as its partition count. Unlike other quotas, this waits for
+    /// the shard that holds the token bucket, so enforcement does not lag.
     pub async fn charge(self, shard: &Shard, partitions: Vec<usize>) -> Admission {
         let charged = shard.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
             let now_ms = monotonic_ms().0;
@@ -50,7 +52,7 @@ impl MutationQuota {
     }
 }
 
-/// Notes that a client has used something, and says how long it has to wait: in milliseconds, 0 for not at all.
+/// Records usage and returns the throttle time in milliseconds, or 0.
 pub fn charge(shard: &Rc<Shard>, session: &Session, client_id: &str, key: QuotaKey, amount: f64) -> i64 {
     let image = shard.image();
     let quotas = &image.security().quotas;
@@ -85,15 +87,15 @@ fn tell_home(shard: &Rc<Shard>, home: ShardId, limited: Limited, quota: f64, amo
     });
 }
 
-/// The same on all shards.
+/// The shard that sums an entity's usage. All shards compute the same result.
 fn home_of(limited: &Limited, shards: usize) -> ShardId {
     let mut hasher = DefaultHasher::new();
     limited.hash(&mut hasher);
     ShardId((hasher.finish() % shards as u64) as usize)
 }
 
-/// Before a request: what the connection's requests have taken so far counts against the client's time, if that has a quota. Returns the throttle time in
-/// milliseconds, for which the connection is paused.
+/// Charges the CPU time of the connection's earlier requests to `request_percentage`, before a new request
+/// starts. Pauses the connection for the returned throttle time, in milliseconds.
 pub fn note_request(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
@@ -112,7 +114,7 @@ pub fn note_request(
     i32::try_from(wait_ms).unwrap_or(i32::MAX)
 }
 
-/// The most that one answer may bring, so that a single one does not use up more than a window of the quota.
+/// The size limit that keeps a single fetch response within one quota window.
 pub fn most_at_once(shard: &Shard, session: &Session, client_id: &str) -> usize {
     let image = shard.image();
     let quotas = &image.security().quotas;

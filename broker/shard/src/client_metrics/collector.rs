@@ -1,4 +1,5 @@
-//! The queue between the shards and the admin thread, which owns the [`Store`]. That thread has a low priority, so shards share no lock with it.
+//! The queue between the shards and the admin thread, which owns the [`Store`]. That thread has a low
+//! priority, so shards share no lock with it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,9 +16,9 @@ use uuid::Uuid;
 
 use super::store::{Push, Store};
 
-/// Pushes may queue up to this size, or to that of the largest push.
+/// The queue's capacity, unless the largest allowed push is larger.
 const QUEUE_BYTES: u32 = 8 << 20;
-/// What a queued push counts as, at least.
+/// The minimum size that a queued push is charged for.
 const PUSH_BYTES_MIN: u32 = 8 << 10;
 /// How long a response waits for the decoder. It delays the later responses on its connection.
 const DECODE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -27,18 +28,18 @@ type Job = Box<dyn FnOnce(&mut Store) + Send>;
 /// The admin thread's end of the queue.
 pub type Jobs = mpsc::UnboundedReceiver<Job>;
 
-/// Shared by all shards of a node.
+/// The sending end of the queue, shared by all shards of a node.
 pub struct Collector {
     admission: Mutex<Admission>,
     jobs: mpsc::UnboundedSender<Job>,
-    /// One permit for each byte that the queue can still take.
+    /// One permit per byte of free queue capacity.
     queue_bytes: Arc<Semaphore>,
     dropped_instance_limit: AtomicU64,
     dropped_queue_full: AtomicU64,
 }
 
 impl Collector {
-    /// Both ends of the queue.
+    /// Returns both ends of the queue.
     pub fn new(config: &Config) -> (Arc<Collector>, Jobs) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let collector = Collector {
@@ -69,7 +70,8 @@ impl Collector {
         outcome
     }
 
-    /// Queues a push. Dropping it is not an error: values are cumulative, and most errors make a client stop pushing for good.
+    /// Queues a push. A dropped push is not reported as an error: values are cumulative, and most errors make
+    /// a client stop pushing permanently.
     pub async fn submit(&self, push: Push) -> Result<(), ErrorCode> {
         let bytes = u32::try_from(push.payload.len()).unwrap_or(u32::MAX).max(PUSH_BYTES_MIN);
         let Ok(permit) = Arc::clone(&self.queue_bytes).try_acquire_many_owned(bytes) else {
@@ -100,7 +102,8 @@ impl Collector {
         self.with_store(|store| store.to_page(own)).await
     }
 
-    /// A JSON array of [`super::InstanceReport`]: the instance with this id and its series, or all instances if the id is empty.
+    /// A JSON array of [`super::InstanceReport`]: the instance with this id and its series, or all instances
+    /// if the id is empty.
     pub async fn report(&self, id: String) -> Option<Vec<u8>> {
         let report = move |store: &mut Store| {
             let id = Some(id.as_str()).filter(|id| !id.is_empty());
@@ -109,7 +112,7 @@ impl Collector {
         self.with_store(report).await
     }
 
-    /// Runs `job` on the admin thread; `None` if that has ended.
+    /// Runs `job` on the admin thread. Returns `None` if that thread has exited.
     async fn with_store<R: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Store) -> R + Send + 'static,

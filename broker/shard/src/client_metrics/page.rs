@@ -1,4 +1,5 @@
-//! A snapshot of all series. It is smaller than its text, which repeats the names and the instances' labels in every line.
+//! A snapshot of all series. It is smaller than its text, which repeats the names and the instances' labels
+//! in every line.
 
 use std::iter;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// An estimate of its size.
+    /// An estimate of the snapshot's size.
     pub fn memory_bytes(&self) -> usize {
         let line = |line: &Line| 2 * size_of::<Line>() + 16 + line.labels.len();
         let family =
@@ -32,7 +33,7 @@ impl Page {
         self.head.len() + self.instance_bytes + self.families.iter().map(family).sum::<usize>()
     }
 
-    /// Its text in the Prometheus format, piece by piece.
+    /// Renders the Prometheus text format incrementally.
     pub fn into_text(self) -> impl Iterator<Item = String> {
         let families = self.families.into_iter().flat_map(|Family { name, is_counter, lines }| {
             let kind = if is_counter { "counter" } else { "gauge" };

@@ -1,6 +1,7 @@
 //! Turns untrusted points into series in Prometheus' text format.
 //!
-//! Every name gets a prefix that no metric of the broker has, and no attribute can replace a label that the broker adds.
+//! Every name gets a prefix that no metric of the broker has, and no attribute can replace a label that the
+//! broker adds.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +11,19 @@ use protocol::otlp::Point;
 const NAME_PREFIX: &str = "kafka_client_";
 const KAFKA_NAMESPACE: &str = "org.apache.kafka.";
 pub(super) const INSTANCE_LABELS: [&str; 2] = ["client_id", "client_instance_id"];
-/// The most text in the name and attributes of one point.
+/// The maximum combined size of a point's name and attributes.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Identifies a series within its client instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SeriesKey {
     pub name: Box<str>,
-    /// As [`format_labels`] writes them.
+    /// In the format of [`format_labels`].
     pub labels: Box<str>,
 }
 
 impl SeriesKey {
-    /// `None` if the point has too much text.
+    /// Returns `None` if the point exceeds `TEXT_BYTES_MAX`.
     pub fn of(point: &Point<'_>) -> Option<SeriesKey> {
         let attributes = point.resource.iter().chain(point.attributes);
         if point.name.len() + attributes.clone().map(|(key, value)| key.len() + value.len()).sum::<usize>()
@@ -41,7 +42,7 @@ impl SeriesKey {
     }
 }
 
-/// `a="1",b="2"`
+/// Formats labels as `a="1",b="2"`.
 pub(super) fn format_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let label = |(name, value): (&str, &str)| {
         let escaped = value.replace('\\', r"\\").replace('"', "\\\"").replace(is_unprintable, "\u{fffd}");

@@ -20,12 +20,12 @@ const LOGGER: &str = "broker::client_metrics";
 
 /// Further points of one push are dropped.
 const POINTS_MAX: u64 = 5_000;
-/// What an instance and a series cost besides their text.
+/// The estimated memory of an instance and of a series, excluding their text.
 const INSTANCE_OVERHEAD_BYTES: usize = 1024;
 const SERIES_OVERHEAD_BYTES: usize = 128;
 const INFO_METRIC: &str = "broker_client_instance_info";
 
-/// Who has pushed.
+/// The identity of a client instance.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct InstanceInfo {
     /// The client instance id, in base64.
@@ -44,7 +44,7 @@ pub struct InstanceInfo {
 pub struct Push {
     /// The client instance that sent it.
     pub info: InstanceInfo,
-    /// The metrics that its subscription asks for.
+    /// The metrics that the client's subscription requests.
     pub requested: Requested,
     /// The codec of the payload.
     pub compression: Compression,
@@ -55,7 +55,6 @@ pub struct Push {
 /// An instance as the HTTP API shows it, and as nodes send it to each other.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct InstanceReport {
-    /// Who it is.
     #[serde(flatten)]
     pub info: InstanceInfo,
     /// The time since its last push.
@@ -70,7 +69,7 @@ pub struct InstanceReport {
 struct SeriesReport {
     name: String,
     labels: String,
-    /// JSON has null for what is not finite.
+    /// JSON encodes non-finite values as null.
     value: Option<f64>,
 }
 
@@ -146,7 +145,6 @@ pub struct Store {
 }
 
 impl Store {
-    /// An empty store.
     pub fn new(config: &Config) -> Store {
         Store {
             node_id: config.node_id,
@@ -161,7 +159,7 @@ impl Store {
         self.instances.is_empty()
     }
 
-    /// Forgets the instances that have stopped pushing.
+    /// Removes the instances that have stopped pushing.
     pub fn expire(&mut self, now: MonotonicMs) {
         let expired = self.instances.extract_if(.., |_, instance| instance.expires <= now);
         self.bytes -= expired.map(|(_, instance)| instance.bytes).sum::<usize>();
@@ -238,7 +236,7 @@ impl Store {
             .collect()
     }
 
-    /// The metrics page: `own` and the store's counters, then all series.
+    /// Builds the metrics page: `broker_samples` and the store's counters, followed by all series.
     pub(super) fn to_page(&self, mut own: Samples) -> Page {
         for (name, help, value) in [
             ("broker_client_metrics_pushes_total", "Pushes that were decoded.", self.pushes),

@@ -1,4 +1,4 @@
-//! A shard as the host of records' way.
+//! Implements the host traits of the data path and log maintenance.
 
 use std::rc::Rc;
 use std::sync::Arc;

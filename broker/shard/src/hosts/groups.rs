@@ -1,4 +1,4 @@
-//! A shard as the host of group coordinators.
+//! Implements the host trait of group coordinators.
 
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
 
     fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
         let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
-        debug_assert!(output.is_empty(), "a group coordinator only takes note of the metadata");
+        debug_assert!(output.is_empty(), "a metadata update produces no output");
     }
 
     fn count_appended(&self, records: &[GroupRecord<'static>]) {

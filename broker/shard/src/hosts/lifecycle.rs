@@ -14,13 +14,13 @@ use super::replication;
 use crate::shard::{Shard, live};
 
 impl Shard {
-    /// Starts to receive the calls of other shards.
+    /// Starts receiving calls from other shards.
     pub fn join_mesh(self: &Rc<Self>) {
         self.mesh.attach(self);
         runtime::spawn(self.mesh.run());
     }
 
-    /// Opens the logs and starts their maintenance. The metadata is loaded.
+    /// Opens the logs and starts their maintenance. The metadata must be loaded.
     pub fn open_logs(self: &Rc<Self>, disk: DirectDisk) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             live::refresh(self);
@@ -39,12 +39,13 @@ impl Shard {
         Box::pin(logs::finish_opening(self))
     }
 
-    /// Starts replication. The logs are open, and the image has this process's registration.
+    /// Starts replication. The logs must be open, and the image must contain this process's registration.
     pub fn open_replication(self: &Rc<Self>) {
         replication::open(self);
     }
 
-    /// Makes everything durable and marks the data clean. No client is connected any more, but other shards may still call.
+    /// Makes everything durable and marks the shutdown as clean. All clients have disconnected, but other
+    /// shards may still call.
     pub fn shutdown(self: &Rc<Self>) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.is_closing.set(true);

@@ -1,4 +1,4 @@
-//! A shard as the host of the metadata that it follows, and of its node's part in the quorum.
+//! Implements the host traits for applying metadata, for links and for the controller.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,7 +56,7 @@ impl MetadataHost for Shard {
         &self.groups
     }
 
-    /// Whoever adds a kind of coordinators adds it here.
+    /// Every kind of coordinator must be listed here.
     fn tell_coordinators(self: &Rc<Self>, change: Change<'_>) {
         kinds::tell::<_, GroupCoordinator>(self, change);
         kinds::tell::<_, TransactionCoordinator>(self, change);
@@ -111,7 +111,7 @@ impl ControllerHost for Shard {
 
     async fn wait_for_caller(&self) -> Option<coord::types::BrokerId> {
         let info = self.broker.cluster.as_ref()?;
-        // An attempt from before this host was reachable may have to fail first.
+        // A peer's dial from before this host was reachable may have to fail first.
         broker_runtime::sleep(2 * broker_transport::cluster::BACKOFF_MAX).await;
         info.first_caller.get().copied()
     }

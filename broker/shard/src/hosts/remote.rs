@@ -1,4 +1,4 @@
-//! A shard as the host of tiered storage.
+//! Implements the host traits of tiered storage, its catalog and the schema log.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use crate::shard::Shard;
 const LOGGER: &str = "broker::remote";
 
 impl Shard {
-    /// Why tiered storage fails on this broker, if it does on any shard.
+    /// Returns the first tiered storage error that any shard reports.
     pub async fn tiering_failure(&self) -> Option<String> {
         for shard in (0..self.count()).map(ShardId) {
             let failure = self.mesh.call(shard, |shard| std::future::ready(problem(&**shard))).await;

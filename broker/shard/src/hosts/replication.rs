@@ -1,4 +1,4 @@
-//! A shard of the broker as the host of its replicas.
+//! Implements the host traits of replication.
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +31,7 @@ use crate::shard::{Shard, lost_leaders};
 
 const LOGGER: &str = "broker::shard::replication";
 
-/// Of all shards: links of one leader may come to this and that one.
+/// Shared by all shards, because successive links from one leader may arrive on different shards.
 static NEXT_LINK: AtomicU64 = AtomicU64::new(0);
 
 impl Host for Shard {
@@ -146,7 +146,8 @@ impl LinkedHost for Shard {
         for append in appends {
             match self.known_owner_of(&append.id) {
                 Some(owner) => with_owners.push((owner, (append, true))),
-                // The metadata is on its way. The leader asks only once, so whichever shard becomes the owner has to hear it.
+                // The metadata has not arrived yet. The leader sends this only once, so broadcast it to reach
+                // the future owner.
                 None => with_owners
                     .extend((0..self.count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
             }
@@ -155,7 +156,8 @@ impl LinkedHost for Shard {
             self.mesh.call(owner, move |shard: &Rc<Shard>| {
                 let mine = appends.into_iter().filter_map(|(append, is_addressed)| {
                     let is_mine = shard.owner_of(&append.id) == shard.id;
-                    // The replica is changing directories, and only one of the two shards knows. The leader asks again over a new link.
+                    // The replica is moving between directories, and only one of the two shards has seen
+                    // that. The leader retries over a new link.
                     if is_addressed && !is_mine {
                         shard.break_link(route);
                     }
@@ -187,7 +189,7 @@ pub(super) fn open(shard: &Rc<Shard>) {
     });
 }
 
-/// What a shard's replicas are like by the settings.
+/// Builds the replica configuration from the broker's settings.
 pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig {
     let config = shard.config();
     let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
@@ -202,7 +204,7 @@ pub(super) fn replica_config(shard: &Shard, broker_epoch: i64) -> ReplicaConfig 
     }
 }
 
-/// Takes a link that a leader's shard has opened.
+/// Serves a link that a leader's shard has opened.
 fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
     let number = NEXT_LINK.fetch_add(1, Ordering::Relaxed);
     runtime::spawn(async move {
@@ -213,7 +215,7 @@ fn take_in(shard: Rc<Shard>, link: Rc<Link>) {
     });
 }
 
-/// Does something with a link on the shard that has taken it, if it is still there.
+/// Runs `action` on the shard that serves the inbound link, if the link is still open.
 fn at_home(shard: &Shard, route: Route, act: impl FnOnce(&Inbound<Link>) + Send + 'static) {
     shard.mesh.tell(ShardId(route.home), move |home: &Rc<Shard>| links::with_inbound(&**home, route, act));
 }

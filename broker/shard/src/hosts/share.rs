@@ -1,4 +1,4 @@
-//! A shard as the host of share partitions.
+//! Implements the host trait of share partitions.
 
 use std::rc::Rc;
 use std::sync::Arc;

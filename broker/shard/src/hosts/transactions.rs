@@ -1,4 +1,4 @@
-//! A shard as the host of transaction coordinators.
+//! Implements the host traits of transactions and their coordinators.
 
 use std::rc::Rc;
 
@@ -54,7 +54,7 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
         _coordinator: &mut TransactionCoordinator,
         _now: Now,
     ) -> OutputOf<TransactionCoordinator> {
-        // Its decisions do not depend on the cluster.
+        // The coordinator's decisions do not depend on cluster metadata.
         OutputOf::<TransactionCoordinator>::default()
     }
 

@@ -1,4 +1,4 @@
-//! A shard as the host of the tree of znodes.
+//! Implements the host traits of the znode tree.
 
 use std::rc::Rc;
 
@@ -19,7 +19,8 @@ use crate::shard::Shard;
 const LOGGER: &str = "broker::shard::znodes";
 
 impl Shard {
-    /// Passes a connection's input to the shard that hosts the tree. Not inlined, so that its handling is optimized with this crate.
+    /// Passes a connection's input to the shard that hosts the tree. Not inlined, so that its handling is
+    /// optimized with this crate.
     #[inline(never)]
     pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, incoming: Incoming) {
         self.mesh.tell(owner, move |there| home::take(there, connection, incoming));

@@ -12,7 +12,8 @@ use socket2::Socket;
 use super::connection::serve;
 use super::table::{Net, Refusal};
 
-/// Listens on the socket and serves every connection until `stop` is called on the result. Call it on the shard's executor.
+/// Listens on the socket and serves every connection until `stop` is called on the result. Call it on the
+/// shard's executor.
 pub fn listen(net: Rc<Net>, socket: StdListener, backlog: u32, id: ListenerId) -> io::Result<Accepting> {
     let socket = Socket::from(socket);
     let listener = TcpListener::listen(socket.try_clone()?, backlog)?;

@@ -1,47 +1,48 @@
-//! Where a connection's traffic goes, and whether another shard had better serve it. A pure core: time is an argument.
+//! Tracks which shards a connection's requests need, and decides when to move the connection. A pure core:
+//! time is an argument.
 //!
-//! What counts is a request's calls to shards, because each call to another shard costs two wake-ups whatever it carries. A connection is worth moving
-//! when in two windows of [`WINDOW_CALLS`] one after the other at least three quarters went to the same other shard. Once there it would
-//! have to send three quarters elsewhere to leave again, and not before it has stayed for a while, which grows with each move:
-//! traffic that keeps changing sides soon stays where it is.
+//! It counts calls to shards, because each cross-shard call costs two wakeups regardless of its size. A
+//! connection moves when at least three quarters of its calls went to the same other shard in two consecutive
+//! windows of [`WINDOW_CALLS`]. A cooldown that grows with each move keeps alternating traffic from moving it
+//! back and forth.
 //!
-//! At 1,000 requests a second a move takes a fifth off the median latency and nearly half off the processor time. It
-//! costs no throughput, even if all of it goes to one partition.
+//! At 1,000 requests per second, a move reduces median latency by a fifth and CPU time by nearly half. It
+//! costs no throughput, even if all traffic goes to one partition.
 
 use broker_runtime::placement::ShardId;
 
-/// Calls after which the traffic is judged.
+/// The number of calls in one evaluation window.
 const WINDOW_CALLS: u32 = 64;
-/// A connection that has moved stays for so long …
+/// The minimum time between a connection's first and second move.
 const STAY_MS: u64 = 10_000;
-/// … and twice as long after each further move, up to so many times.
+/// The cooldown doubles with each further move, up to this many times.
 const STAY_DOUBLINGS_MAX: u32 = 8;
 
 /// The traffic of one connection by shard.
 #[derive(Debug, Default)]
 pub struct Affinity {
-    /// Calls to each shard in this window; empty before the first.
+    /// Calls to each shard in the current window. Empty before the first call.
     calls: Vec<u32>,
     total: u32,
-    /// Where most of the last window went, if that was another shard.
+    /// The other shard that dominated the previous window, if any.
     favourite: Option<ShardId>,
     moves: u32,
     stay_until_ms: u64,
 }
 
-/// What a look at the traffic came to.
+/// The result of evaluating a connection's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judgement {
     /// The window is not full yet.
     Open,
-    /// The connection is where it belongs, or has to stay.
+    /// No other shard dominates, or the cooldown has not expired.
     Stay,
-    /// The other shard had better serve it.
+    /// The connection should move to this shard.
     Move(ShardId),
 }
 
 impl Affinity {
-    /// Notes that a request needs `shard`, of `shards`.
+    /// Records a call to `shard`. `shards` is the number of shards.
     pub fn note(&mut self, shard: ShardId, shards: usize) {
         if self.calls.is_empty() {
             self.calls = vec![0; shards];
@@ -50,7 +51,8 @@ impl Affinity {
         self.total += 1;
     }
 
-    /// Judges the window if it is full. `home` is the shard that serves the connection; `now_ms` is that shard's time.
+    /// Evaluates the window if it is full. `current` is the shard that serves the connection, and `now_ms` is
+    /// that shard's clock.
     pub fn judge(&mut self, home: ShardId, now_ms: impl FnOnce() -> u64) -> Judgement {
         if self.total < WINDOW_CALLS {
             return Judgement::Open;
@@ -67,7 +69,7 @@ impl Affinity {
         }
     }
 
-    /// The connection has come to another shard, whose time is `now_ms`.
+    /// Starts a new window and the cooldown after a move. `now_ms` is the new shard's clock.
     pub fn moved(&mut self, now_ms: u64) {
         self.calls.fill(0);
         self.total = 0;
@@ -84,7 +86,7 @@ mod tests {
     const HOME: ShardId = ShardId(0);
     const OTHER: ShardId = ShardId(1);
 
-    /// One window, of which `of_hundred` percent go to the other shard.
+    /// Runs one window in which `percent` of the calls go to the other shard.
     fn window(affinity: &mut Affinity, home: ShardId, of_hundred: u32, now_ms: u64) -> Judgement {
         let other = ShardId(1 - home.0);
         for n in 0..WINDOW_CALLS {
@@ -97,7 +99,7 @@ mod tests {
     #[test]
     fn two_windows_for_the_same_other_shard_move_a_connection() {
         let mut affinity = Affinity::default();
-        assert_eq!(window(&mut affinity, HOME, 100, 0), Judgement::Stay, "one may be chance");
+        assert_eq!(window(&mut affinity, HOME, 100, 0), Judgement::Stay, "one window is not enough");
         assert_eq!(window(&mut affinity, HOME, 80, 0), Judgement::Move(OTHER));
     }
 

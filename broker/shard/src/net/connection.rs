@@ -1,13 +1,15 @@
-//! The task of one connection: requests are begun in the order of receipt and answered in the same order.
+//! The task of one client connection. Requests start in order of arrival, and responses are sent in the same
+//! order.
 //!
-//! Each request is polled once as soon as it is there, so whatever must happen in order (an append) happens in its first poll; then it queues
-//! up. Only the front of the queue is awaited; ready answers leave together. When too much is in progress, too much waits for the
-//! client, or the memory budget is short, the socket is not read. A request whose client goes away is dropped where it waits: what must be
-//! finished regardless belongs into a task of its own.
+//! Each request is polled once on arrival, so ordered work such as an append must happen in its first poll.
+//! It is then queued, and only the front of the queue is polled again. Ready responses are sent together. The
+//! socket is not read while too many requests are in flight, too many response bytes are unsent, or the
+//! memory budget is exhausted. Requests are dropped when their client disconnects, so work that must complete
+//! needs its own task.
 //!
-//! - `requests`: what comes in;
-//! - `answers`: what goes out;
-//! - `close_reason`: how it ends.
+//! - `requests`: receives and dispatches requests;
+//! - `responses`: sends responses;
+//! - `close_reason`: the reasons for closing a connection.
 
 mod answers;
 mod close_reason;
@@ -49,28 +51,29 @@ use crate::security::Login;
 
 const LOGGER: &str = "broker::net::connection";
 
-/// What a request in progress costs beyond its bytes: its handler's future, with the answer that it prepares.
+/// The memory charged per request in flight, for its handler's future and the response being built.
 pub(super) const REQUEST_BYTES: usize = 2048;
-/// After so many rounds of receiving and sending, other tasks get their turn.
+/// The number of receive and send rounds before the task yields.
 const ROUNDS_MAX: usize = 16;
-/// After so many bytes received or sent, too, if the shard owes others anything. A socket may have room for megabytes; to copy so much takes 0.1 ms.
-/// A connection that has the shard to itself takes no such turns: they would make reading from the cache a quarter slower.
+/// The task also yields after transferring this many bytes, if the shard has other work in flight. A socket
+/// may accept megabytes, and copying this much takes 0.1 ms. Without other work it does not yield, which
+/// would make cache reads a quarter slower.
 const TURN_BYTES: usize = 256 * 1024;
 
-/// What became of a request.
+/// The result of handling a request.
 #[derive(Debug)]
 pub enum DispatchOutcome {
-    /// The answer with its length in front, to be sent in the order of requests.
+    /// A length-prefixed response, to be sent in request order.
     Respond(Few<Bytes>),
-    /// As [`DispatchOutcome::Respond`], and the connection is closed when it is sent; the text goes to the log.
+    /// Like [`DispatchOutcome::Respond`], but closes the connection afterwards. The string is logged.
     RespondAndClose(Few<Bytes>, String),
-    /// No answer is sent (produce with acks=0).
+    /// No response is sent (produce with acks=0).
     NoResponse,
-    /// The connection is closed once earlier answers are sent; the text goes to the log.
+    /// Closes the connection once earlier responses are sent. The string is logged.
     Close(String),
 }
 
-/// What a client says about itself in ApiVersions (KIP-511).
+/// The software name and version that a client reports in ApiVersions (KIP-511).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientSoftware {
     /// Such as `apache-kafka-java`.
@@ -79,7 +82,7 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
-/// What the rest of the broker may know of a connection.
+/// The connection state that is visible to request handlers.
 #[derive(Debug)]
 pub struct Connection {
     /// Unique on this shard.
@@ -88,44 +91,46 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// The address that the client connected to.
     pub local: SocketAddr,
-    /// The listener that the client has come to.
+    /// The listener that accepted the connection.
     pub listener: ListenerId,
-    /// How far the client has come with saying who it is.
+    /// The client's authentication state.
     pub login: RefCell<Login>,
-    /// What the client was allowed to do.
+    /// Operations that have already been authorized on this connection.
     pub allowed: RefCell<Allowed>,
     /// Set by ApiVersions.
     pub software: OnceCell<ClientSoftware>,
-    /// The fetch session that was last told to the client; 0: none.
+    /// The id of the fetch session last returned to the client, or 0.
     pub fetch_session: Cell<i32>,
-    /// Dropped when the connection ends, on whichever shard it is by then.
+    /// Dropped when the connection closes, even after a move to another shard.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
     conversions: OnceCell<Arc<Mutex<()>>>,
     pub(super) affinity: RefCell<Affinity>,
     pub(super) progress_ms: Cell<u64>,
     pub(super) is_waiting_for_client: Cell<bool>,
     pub(super) in_flight: Cell<usize>,
-    /// The client has used more than its quota: it is not read before this time.
+    /// The connection is throttled, and not read, until this time.
     paused_until_ms: Cell<u64>,
-    /// How long its requests have kept this shard busy, since somebody asks for that.
+    /// The time spent polling this connection. `None` until `take_busy_time` enables the measurement.
     busy: Cell<Option<Duration>>,
-    /// Whether the client may send more than what it needs to say who it is.
+    /// Until this is set, the client may send only small requests, one at a time. Always set on listeners
+    /// without SASL.
     is_let_in: Cell<bool>,
     began: Instant,
     close: RefCell<Option<CloseReason>>,
-    /// Wakes the task that serves it.
+    /// The waker of the connection's task.
     task: Waker,
 }
 
 impl Connection {
-    /// Whether the client has the address that it connected to, or the source address that this host uses for it.
+    /// Whether the client has the address that it connected to, or the source address that this host uses for
+    /// it.
     pub fn is_from_this_host(&self) -> bool {
         let peer = self.peer.ip().to_canonical();
         peer == self.local.ip().to_canonical()
             || socket::source_address_for(self.local).is_ok_and(|source| source.to_canonical() == peer)
     }
 
-    /// A connection that has just come to this shard, to be served by the calling task.
+    /// Creates the state of a new or moved connection, which the calling task will serve.
     async fn new(net: &Net, local: SocketAddr, peer: SocketAddr, listener: ListenerId) -> Rc<Connection> {
         let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         let connection = Connection {
@@ -153,35 +158,36 @@ impl Connection {
         Rc::new(connection)
     }
 
-    /// Completes when the connection has ended. Each share session that it has opened waits for that.
+    /// Completes when the connection has closed. Each share session opened on it awaits this.
     pub fn closed(&self) -> impl Future<Output = ()> + use<> {
         let mut alive = self.alive.get_or_init(Default::default).subscribe();
         async move { while alive.changed().await.is_ok() {} }
     }
 
-    /// Whether a share session would end with it.
+    /// Whether closing the connection would end a share session.
     pub(super) fn has_share_session(&self) -> bool {
         self.alive.get().is_some_and(|alive| alive.receiver_count() > 0)
     }
 
-    /// Held by the request whose records are being converted, which takes a while. Others that need the same wait in the order in which they came.
+    /// A FIFO lock that a request holds during up-conversion, which keeps appends in request order.
     pub fn conversions(&self) -> &Arc<Mutex<()>> {
         self.conversions.get_or_init(Arc::default)
     }
 
-    /// Notes that a request needs `shard`, of `shards`: a connection that mostly needs another shard than its own is moved there.
+    /// Records that a request needs `shard`, out of `shards`. A connection that mostly needs another shard
+    /// moves there.
     pub fn note_call(&self, shard: ShardId, shards: usize) {
         if shards > 1 {
             self.affinity.borrow_mut().note(shard, shards);
         }
     }
 
-    /// The client has said who it is: from now on it may send large requests, and several at a time.
+    /// Lifts the limits on request size and pipelining that apply before authentication.
     pub fn let_in(&self) {
         self.is_let_in.set(true);
     }
 
-    /// Does not read the client for so long; what it has sent is answered.
+    /// Stops reading from the client for `ms`. Requests in flight still get their responses.
     pub fn pause(self: &Rc<Self>, ms: i64) {
         let Ok(ms @ 1..) = u64::try_from(ms) else { return };
         let until_ms = self.now_ms().saturating_add(ms);
@@ -189,7 +195,7 @@ impl Connection {
             return;
         }
         self.paused_until_ms.set(until_ms);
-        // If it is gone by then, nobody is woken.
+        // The timer must not keep the connection alive.
         let connection = Rc::downgrade(self);
         broker_runtime::spawn(async move {
             broker_runtime::sleep(Duration::from_millis(ms)).await;
@@ -199,7 +205,8 @@ impl Connection {
         });
     }
 
-    /// How long requests have kept this shard busy since this was asked last; it is measured from the first question on.
+    /// Returns and resets the time that this connection has kept the shard busy. The first call starts the
+    /// measurement.
     pub fn take_busy(&self) -> Duration {
         self.busy.replace(Some(Duration::ZERO)).unwrap_or_default()
     }
@@ -212,7 +219,7 @@ impl Connection {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Asks the connection's task to close.
+    /// Signals the connection's task to close.
     pub(super) fn request_close(&self, reason: CloseReason) {
         self.close.replace(Some(reason));
         self.task.wake_by_ref();
@@ -239,41 +246,41 @@ struct Driver {
     stream: TcpStream,
     reader: FrameReader,
     awaited_budget: Option<BoxFuture<'static, Permit>>,
-    /// Whether a client in the middle of a request was left alone when this was last polled.
+    /// Whether reading was suspended in the middle of a request at the last poll.
     was_held_back: bool,
     requests: VecDeque<Request>,
     requests_charge: Charge,
-    /// Bytes of the answers in `requests` that are done.
+    /// The size of the completed responses in `requests`.
     done_bytes: usize,
-    /// What the socket is to take, sealed if there is TLS.
+    /// Data ready for the socket, which is ciphertext with TLS.
     outgoing: Outgoing,
     zero_copy: ZeroCopySends,
     tls: Option<Box<Tls>>,
-    /// Answers that are not sealed yet.
+    /// Responses that are not encrypted yet.
     unsealed: Outgoing,
-    /// For the beginning of a record that has not come whole.
+    /// Covers the buffered part of an incomplete TLS record.
     tls_charge: Charge,
-    /// For what is outgoing, and what the kernel still reads from.
+    /// Covers unsent data and pending zero-copy sends.
     outgoing_charge: Charge,
     last_frame_was_large: bool,
-    /// Lets the shard look at its ring while this connection always has more.
+    /// A zero timer that lets the shard poll its ring when this connection is continuously ready.
     turn: Option<Timer>,
-    /// Bytes received and sent since then.
+    /// Bytes received and sent since the last yield.
     bytes_since_turn: usize,
-    /// Where the connection is to go as soon as nothing is in progress.
+    /// The shard to move to once nothing is in flight.
     moving_to: Option<ShardId>,
-    /// Set when no further request is to be read; the connection closes once all answers are sent.
+    /// Once set, no more requests are read, and the connection closes when all responses are sent.
     ending: Option<CloseReason>,
 }
 
 /// How a connection's task ends.
 enum End {
     Closed(CloseReason),
-    /// Nothing is in progress and all answers are with the kernel: another shard goes on.
+    /// The connection is quiescent, and moves to this shard.
     Moves(ShardId),
 }
 
-/// Serves a new client until one side has had enough. The stream must be bound to this thread's executor.
+/// Serves a new connection until it closes or moves. The stream must belong to this thread's executor.
 pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: ListenerId) {
     let Ok(local) = socket::local_address(&stream) else { return };
     let connection = Connection::new(&net, local, peer, listener).await;
@@ -291,10 +298,10 @@ pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: 
     drive(driver).await;
 }
 
-/// Goes on with a connection that was served by another shard. Call it on the executor that is to serve it.
+/// Resumes a connection that has moved from another shard. Call it on the new shard's executor.
 pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
-    let state = Rc::get_mut(&mut connection).expect("nobody else knows it yet");
+    let state = Rc::get_mut(&mut connection).expect("not shared yet");
     state.login = moved.login;
     state.is_let_in = Cell::new(moved.is_let_in);
     state.software = moved.software;
@@ -332,7 +339,7 @@ async fn drive(driver: Driver) {
                     net.hand_over(&connection, target, moved);
                     return;
                 }
-                // Out of descriptors: it goes on where it is.
+                // Out of descriptors, so the connection stays on this shard.
                 _ => driver.moving_to = None,
             },
         }
@@ -381,7 +388,7 @@ impl Driver {
         }
     }
 
-    /// Closes the socket, as soon as the kernel does not read from our memory any more.
+    /// Closes the socket once its zero-copy sends have completed.
     fn close(self, reason: &CloseReason) {
         if self.zero_copy.is_idle() {
             return;
@@ -391,7 +398,7 @@ impl Driver {
         linger(self.net, self.stream, self.zero_copy, self.outgoing_charge, gives_up);
     }
 
-    /// What goes to another shard. `socket` is another descriptor of the stream.
+    /// Extracts the state that moves to another shard. `socket` is a duplicate of the stream's descriptor.
     fn pack(self, socket: OwnedFd) -> MovedConnection {
         assert!(self.requests.is_empty() && self.unsent_bytes() == 0 && self.zero_copy.is_idle());
         let connection = &self.connection;
@@ -413,12 +420,12 @@ impl Driver {
         }
     }
 
-    /// Answers that the kernel has not taken.
+    /// Response bytes not yet written to the socket.
     fn unsent_bytes(&self) -> usize {
         self.outgoing.bytes() + self.unsealed.bytes()
     }
 
-    /// Notes what the session keeps.
+    /// Charges the bytes that the TLS session buffers.
     fn note_tls_bytes(&mut self) {
         if let Some(tls) = &self.tls {
             self.tls_charge.set(tls.kept_bytes());
@@ -429,7 +436,7 @@ impl Driver {
         let Some(busy) = self.connection.busy.get() else { return self.poll_now(cx) };
         let began = Instant::now();
         let outcome = self.poll_now(cx);
-        // Whoever has asked meanwhile begins anew.
+        // A handler may have reset the counter during the poll.
         let busy = self.connection.busy.get().map_or(busy, |now| now.min(busy));
         self.connection.busy.set(Some(busy + began.elapsed()));
         outcome
@@ -470,7 +477,7 @@ impl Driver {
                 Err(
                     reason @ (CloseReason::Garbage(_) | CloseReason::Refused(_) | CloseReason::NotLetIn(_)),
                 ) => {
-                    // Earlier requests are still answered.
+                    // Earlier requests still get their responses.
                     self.ending = Some(reason);
                     true
                 }
@@ -491,20 +498,20 @@ impl Driver {
         Poll::Pending
     }
 
-    /// Notes whether it is the client that nothing goes on without.
+    /// Records whether progress depends on the client, for stall detection.
     fn note_waiting(&mut self) {
         let is_inside = self.reader.is_inside_frame()
             || self.tls.as_ref().is_some_and(|tls| tls.is_handshaking() || tls.kept_bytes() > 0);
         let is_held_back = is_inside && (self.awaited_budget.is_some() || self.must_not_read());
         if std::mem::replace(&mut self.was_held_back, is_held_back) && !is_held_back {
-            // The client's time begins when it is read again.
+            // The stall timeout restarts when reading resumes.
             self.connection.progress_ms.set(self.net.now_ms());
         }
         let owed = self.unsent_bytes() > 0 || !self.zero_copy.is_idle();
         self.connection.is_waiting_for_client.set(owed || (is_inside && !is_held_back));
     }
 
-    /// Whether the shard has requests of others in progress, or disk operations.
+    /// Whether the shard has other work in flight, such as other connections' requests or disk operations.
     fn others_wait(&self) -> bool {
         self.net.pulse.in_flight() > self.requests.len() as u64
     }
@@ -513,7 +520,7 @@ impl Driver {
         self.bytes_since_turn >= TURN_BYTES && self.others_wait()
     }
 
-    /// Lets go of what the kernel has sent.
+    /// Releases the buffers of completed zero-copy sends.
     fn reap_zero_copy(&mut self) {
         if !self.zero_copy.is_idle() && self.zero_copy.reap(&self.stream, &self.net.zero_copy_counters) {
             self.note_sent();
@@ -525,7 +532,7 @@ impl Driver {
         self.connection.progress_ms.set(self.net.now_ms());
     }
 
-    /// The shard to go to, if there is a better one and nothing is in progress now.
+    /// Returns the shard to move to, if a move is pending and the connection is quiescent.
     fn move_now(&mut self) -> Option<ShardId> {
         let judgement = self.connection.affinity.borrow_mut().judge(self.net.shard, || self.net.now_ms());
         match judgement {
@@ -542,7 +549,8 @@ impl Driver {
         self.moving_to.filter(|_| is_quiet)
     }
 
-    /// A client that always has requests in flight has no quiet moment by itself: it is made by not reading on. Not behind requests that may wait for long.
+    /// Whether reading is suspended so that a pipelining client becomes quiescent for a move. Applies only
+    /// while all requests in flight are Produce requests, because others may wait for a long time.
     fn makes_room_to_move(&self) -> bool {
         self.moving_to.is_some()
             && !self.requests.is_empty()
@@ -554,7 +562,7 @@ impl Driver {
         match asked {
             Some(CloseReason::Stopping) => self.ending = self.ending.take().or(Some(CloseReason::Stopping)),
             Some(reason) => {
-                // Nothing more is worth waiting for.
+                // Discard all pending requests and responses.
                 self.requests.clear();
                 self.note_requests();
                 self.outgoing = Outgoing::default();
@@ -565,14 +573,14 @@ impl Driver {
         }
     }
 
-    /// Notes how many requests are in progress.
+    /// Updates the count and the memory charge of the requests in flight.
     fn note_requests(&mut self) {
         let requests = self.requests.len();
         self.connection.in_flight.set(requests);
         self.requests_charge.set(requests * REQUEST_BYTES);
     }
 
-    /// Whether the socket is to be left alone for now. Whatever ends that wakes the task.
+    /// Whether reading is suspended. The task is woken when any of these conditions ends.
     fn must_not_read(&self) -> bool {
         let limits = &self.net.limits;
         self.ending.is_some()

@@ -1,11 +1,18 @@
-//! Splits what a connection receives into frames: a length of four bytes, then that many bytes.
+//! Splits a connection's input into frames: a four-byte length followed by that many bytes.
 //!
-//! Small frames are received into a buffer that all connections of the shard share. Whole produce requests stay there: they are done with it after their first poll
-//! ([`super::shared_buffers`]). Of others, which may wait for long, those that came together are copied out together; a frame of which only a part has come gets
-//! its final buffer at once and the rest is received straight into it. So a silent connection holds no buffer, a burst of small requests
-//! costs one system call, and large requests are not copied. Every frame that does not stay is charged to the memory budget until its last slice is dropped;
-//! a large one is charged as its bytes come in, so that announcing much and sending nothing takes nothing from others. Requests that have come in part do not wait for
-//! each other: one at a time may go beyond the budget.
+//! Input is received into a buffer that all connections of the shard share ([`super::shared_buffers`]):
+//!
+//! - Complete Produce requests borrow that buffer, because they release it after their first poll.
+//! - Other complete requests may wait for a long time, so those that arrived together are copied into one
+//!   allocation.
+//! - A partial frame gets its final buffer immediately, and the rest is received directly into it.
+//!
+//! An idle connection thus holds no buffer, a burst of small requests costs one system call, and large
+//! requests are not copied.
+//!
+//! Every frame that is not borrowed is charged to the memory budget until its last slice is dropped. A large
+//! frame is charged as it arrives, so announcing one without sending it uses little of the budget. One
+//! partial frame at a time may exceed the budget, so that partial frames cannot deadlock.
 
 use std::fmt;
 
@@ -19,21 +26,19 @@ use super::shared_buffers::SharedBuffer;
 
 /// The smallest request: key, version and correlation id.
 pub const FRAME_BYTES_MIN: usize = 8;
-/// What a frame costs beyond its bytes.
+/// The memory charged per frame in addition to its length.
 const FRAME_OVERHEAD_BYTES: usize = 256;
 /// A frame larger than this is charged in steps.
 const CHARGE_STEP_BYTES: usize = 256 * 1024;
 
-/// The lengths that frames may have.
+/// The inclusive range of valid frame lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameLengths {
-    /// The least.
     pub least: usize,
-    /// The greatest.
     pub most: usize,
 }
 
-/// Why a connection's input cannot be understood.
+/// The reason why a frame cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Garbage {
     /// The length is negative, too small for a request, or above `socket.request.max.bytes`.
@@ -70,21 +75,21 @@ impl fmt::Display for Garbage {
     }
 }
 
-/// What can be done next.
+/// The result of `FrameReader::step`.
 pub enum Step {
-    /// A whole frame, without its length.
+    /// A complete frame, without its length prefix.
     Frame(Bytes),
-    /// The input is used up.
+    /// All input has been consumed.
     NeedInput,
-    /// The budget is short: await this, hand the permit to [`FrameReader::grant`], go on.
+    /// The budget is exhausted. Await the permit, pass it to [`FrameReader::grant`], and continue.
     NeedBudget(BoxFuture<'static, Permit>),
 }
 
-/// What has been received and not looked at yet.
+/// Received bytes that have not been parsed yet.
 #[derive(Default)]
 pub struct Input<'a> {
     bytes: &'a [u8],
-    /// Where it lies, if frames may stay there.
+    /// The buffer that contains `bytes`, if frames may borrow from it.
     buffer: Option<&'a SharedBuffer>,
     lent: Option<Bytes>,
 }
@@ -95,12 +100,11 @@ impl<'a> Input<'a> {
         Input { bytes, ..Input::default() }
     }
 
-    /// The first `filled` bytes of `buffer`, in which frames may stay.
+    /// The first `filled` bytes of `buffer`, which frames may borrow.
     pub fn lent(buffer: &'a SharedBuffer, filled: usize) -> Input<'a> {
         Input { buffer: Some(buffer), ..Input::new(&buffer.as_ref()[..filled]) }
     }
 
-    /// Whether all of it is used up.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -111,7 +115,7 @@ impl<'a> Input<'a> {
         taken
     }
 
-    /// The frame at the front, if it is one that stays where it lies.
+    /// Takes the first frame without copying, if it may borrow the buffer.
     fn take_staying(&mut self, length: usize) -> Option<Bytes> {
         let buffer = self.buffer.filter(|_| stays(self.bytes, length))?;
         let frame = &self.take(LENGTH_BYTES + length)[LENGTH_BYTES..];
@@ -119,13 +123,14 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Whether the frame at the front of `bytes` is whole, and one that is done with its bytes after its first poll.
+/// Whether the first frame in `bytes` is complete, and is a request that releases its frame after the first
+/// poll.
 fn stays(bytes: &[u8], length: usize) -> bool {
     const PRODUCE: [u8; 2] = (ApiKey::Produce as i16).to_be_bytes();
     bytes.len() >= LENGTH_BYTES + length && bytes[LENGTH_BYTES..].starts_with(&PRODUCE)
 }
 
-/// A frame of which a part has come.
+/// A partially received frame.
 struct Partial {
     buffer: Vec<u8>,
     length: usize,
@@ -136,57 +141,57 @@ struct Partial {
 /// One connection's input between receiving and dispatching.
 #[derive(Default)]
 pub struct FrameReader {
-    /// Input that has not been looked at, or an incomplete length.
+    /// Unparsed input, or an incomplete length prefix.
     carry: Vec<u8>,
     partial: Option<Box<Partial>>,
-    /// Frames that came whole, with their lengths, in one piece of memory.
+    /// Complete frames with their length prefixes, in one allocation.
     whole: Bytes,
     granted: Option<Permit>,
     copied_bytes: u64,
 }
 
 impl FrameReader {
-    /// Whether a frame has begun and is not complete.
+    /// Whether a frame is partially received.
     pub fn is_inside_frame(&self) -> bool {
         self.partial.is_some() || !self.carry.is_empty()
     }
 
-    /// Whether [`FrameReader::step`] may find something without further input.
+    /// Whether [`FrameReader::step`] can make progress without new input.
     pub fn has_carry(&self) -> bool {
         self.has_frame()
             || self.carry.len() >= LENGTH_BYTES
             || (self.partial.is_some() && !self.carry.is_empty())
     }
 
-    /// Whether there is a whole frame that no step has given out.
+    /// Whether a complete frame is buffered.
     pub fn has_frame(&self) -> bool {
         !self.whole.is_empty()
     }
 
-    /// Input that was kept, to be put in front of what comes next.
+    /// Takes the saved input, which must precede any new input.
     pub fn take_carry(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.carry)
     }
 
-    /// Keeps input for later.
+    /// Saves the rest of `input` for later.
     pub fn keep(&mut self, input: &mut Input<'_>) {
         assert!(self.carry.is_empty(), "kept input is taken before more is kept");
         self.carry = input.take(input.bytes.len()).to_vec();
         self.copied_bytes += self.carry.len() as u64;
     }
 
-    /// How much has been copied since this was asked last.
+    /// Returns and resets the count of copied bytes.
     pub fn take_copied_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.copied_bytes)
     }
 
-    /// Hands over the permit that was asked for.
+    /// Supplies the permit from `Step::NeedBudget`.
     pub fn grant(&mut self, permit: Permit) {
         self.granted = Some(permit);
     }
 
-    /// The buffer into which the rest of a partly received frame can be received directly, and how much of it may be received now (which is
-    /// charged already); `None` if there is no such frame.
+    /// Returns the partial frame's buffer for a direct receive, and the number of already charged bytes that
+    /// may be received. `None` if there is no partial frame or its charge is used up.
     pub fn direct(&mut self) -> Option<(&mut Vec<u8>, usize)> {
         let partial = self.partial.as_deref_mut()?;
         assert!(self.carry.is_empty(), "kept input comes first");
@@ -194,7 +199,7 @@ impl FrameReader {
         (allowed > 0).then_some((&mut partial.buffer, allowed))
     }
 
-    /// Goes on with `input`, of which it removes what it has used.
+    /// Parses the next frame, consuming bytes from `input`.
     pub fn step(
         &mut self,
         input: &mut Input<'_>,
@@ -250,7 +255,7 @@ impl FrameReader {
     }
 
     fn continue_partial(&mut self, input: &mut Input<'_>, budget: &Budget) -> Step {
-        let partial = self.partial.as_deref_mut().expect("looked at by the caller");
+        let partial = self.partial.as_deref_mut().expect("checked by the caller");
         if let Some(permit) = self.granted.take() {
             partial.permit.merge(permit);
             partial.charged = next_charge(partial);
@@ -260,7 +265,7 @@ impl FrameReader {
         partial.buffer.extend_from_slice(input.take(taken));
         self.copied_bytes += taken as u64;
         if partial.buffer.len() == partial.length {
-            let partial = *self.partial.take().expect("looked at above");
+            let partial = *self.partial.take().expect("checked above");
             return Step::Frame(charged(partial.buffer, partial.permit));
         }
         if partial.buffer.len() < partial.charged {
@@ -281,15 +286,15 @@ impl FrameReader {
     }
 }
 
-/// Frames that are there from their first to their last byte.
+/// A run of complete frames.
 #[derive(Default)]
 struct WholeFrames {
     frames: usize,
-    /// With their lengths.
+    /// Includes the length prefixes.
     bytes: usize,
 }
 
-/// The sound frames at the beginning of `input`, up to one that stays where it lies.
+/// Measures the valid, complete frames at the start of `input`, up to the first that can borrow the buffer.
 fn whole_frames(input: &Input<'_>, lengths: FrameLengths) -> WholeFrames {
     let mut whole = WholeFrames::default();
     while let at = &input.bytes[whole.bytes..]
@@ -304,13 +309,13 @@ fn whole_frames(input: &Input<'_>, lengths: FrameLengths) -> WholeFrames {
     whole
 }
 
-/// The length of a frame, if a request may have it.
+/// Decodes a length prefix. Returns `None` if it is out of range.
 fn sound_length(head: [u8; LENGTH_BYTES], lengths: FrameLengths) -> Option<usize> {
     let length = usize::try_from(i32::from_be_bytes(head)).ok()?;
     (lengths.least..=lengths.most).contains(&length).then_some(length)
 }
 
-/// Doubles, so that even the largest frame takes few steps.
+/// The charge doubles, so that even the largest frame needs few steps.
 fn next_charge(partial: &Partial) -> usize {
     partial.length.min(partial.charged * 2)
 }
@@ -327,7 +332,7 @@ mod tests {
         [&(body.len() as i32).to_be_bytes(), body].concat()
     }
 
-    /// Feeds `wire` in pieces of `piece` bytes and collects the frames.
+    /// Feeds `wire` in chunks of `chunk_bytes`, and collects the frames.
     fn split(wire: &[u8], piece: usize, budget: &Budget) -> Result<Vec<Bytes>, Garbage> {
         let mut reader = FrameReader::default();
         let mut frames = Vec::new();
@@ -374,7 +379,7 @@ mod tests {
         drop(first);
         assert_eq!(budget.used_bytes(), both, "they share their memory");
         drop(second);
-        assert_eq!(budget.used_bytes(), 0, "though the reader goes on");
+        assert_eq!(budget.used_bytes(), 0, "the reader holds no charge");
     }
 
     #[test]
@@ -384,26 +389,26 @@ mod tests {
         let mut wire: Vec<u8> = bodies.iter().flat_map(|body| frame(body)).collect();
         wire.extend(&frame(&[0; 8])[..10]);
         let mut buffer = SharedBuffers::new(RECEIVE_BUFFER_BYTES).take();
-        buffer.writable().expect("nobody reads from it")[..wire.len()].copy_from_slice(&wire);
+        buffer.writable().expect("not shared")[..wire.len()].copy_from_slice(&wire);
         let mut input = Input::lent(&buffer, wire.len());
         let mut reader = FrameReader::default();
         let frames: Vec<Bytes> = bodies
             .iter()
             .map(|_| match reader.step(&mut input, UP_TO_1_MIB, &budget) {
                 Ok(Step::Frame(frame)) => frame,
-                _ => panic!("it is whole"),
+                _ => panic!("expected a complete frame"),
             })
             .collect();
         assert_eq!(frames, bodies.map(|body| body.to_vec()));
         let stays = |frame: &Bytes| buffer.as_ref().as_ptr_range().contains(&frame.as_ptr());
         assert_eq!(frames.iter().map(stays).collect::<Vec<_>>(), [true, true, false, false, true]);
         assert_eq!(budget.used_bytes() as usize, 2 * (LENGTH_BYTES + 8 + FRAME_OVERHEAD_BYTES));
-        // Of the last one a part is missing.
+        // The last frame is incomplete.
         assert!(matches!(reader.step(&mut input, UP_TO_1_MIB, &budget), Ok(Step::NeedInput)));
         assert!(input.is_empty() && reader.is_inside_frame());
         assert_eq!(reader.take_copied_bytes() as usize, 2 * (LENGTH_BYTES + 8) + 6);
         drop((input, frames));
-        assert!(buffer.writable().is_some(), "it can be received into again");
+        assert!(buffer.writable().is_some(), "the buffer is reusable");
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Closed connections whose last answers the kernel still reads from our memory ([`broker_transport::net::zero_copy`]).
+//! Closed connections with pending zero-copy sends ([`broker_transport::net::zero_copy`]).
 //!
-//! Their descriptors stay open, because the kernel says in the socket's error queue when it has done. A client that does not take what it was sent is
-//! cut off after the time that any stuck client has; then the kernel throws the rest away and lets go of the memory.
+//! Their descriptors stay open, because the kernel reports completions in the socket's error queue. If the
+//! client does not read its data within the stall timeout, the connection is aborted, and the kernel discards
+//! the rest and releases the memory.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use super::table::Net;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Keeps the memory until the kernel has done with it; `gives_up` says that the client is not to be waited for.
+/// Keeps the socket and its buffers until all sends complete. `should_abort` aborts the connection without
+/// waiting for the client.
 pub fn linger(net: Rc<Net>, stream: TcpStream, zero_copy: ZeroCopySends, charge: Charge, gives_up: bool) {
     net.lingering.set(net.lingering.get() + 1);
     broker_runtime::spawn(async move {

@@ -1,12 +1,13 @@
 //! Kafka client connections.
 //!
 //! - `accept`: one accept task per listener and shard;
-//! - `connection`: the task of one connection; responses leave in the order of the requests;
+//! - `connection`: the task of one connection, which sends responses in request order;
 //! - `frames`: splits received bytes into frames, within the memory budget;
 //! - `shared_buffers`: receive buffers for small requests, and buffers for encrypted responses;
-//! - `lingering`: closed connections with zero-copy sends still in progress;
-//! - `affinity` decides when another shard should serve a connection, and `moving` transfers it;
-//! - `table`: all connections of a shard; closes idle and stalled ones; `per_ip`: limits for each client address.
+//! - `linger`: closed connections with zero-copy sends still in progress;
+//! - `affinity` decides when another shard should serve a connection, and `migration` transfers it;
+//! - `table`: all connections of a shard; closes idle and stalled ones; `per_ip`: limits for each client
+//!   address.
 
 pub mod accept;
 mod affinity;

@@ -1,7 +1,8 @@
-//! Connections that move to the shard that most of their traffic is for ([`super::affinity`] decides).
+//! Moves a connection to the shard that serves most of its traffic, as decided by [`super::affinity`].
 //!
-//! A connection moves between two requests: nothing is in progress and every answer has been handed to the kernel, so the order of answers holds by itself.
-//! What was received and not looked at yet goes along, half a frame with its memory included. The client notices nothing.
+//! A connection moves only when no request is in flight and all responses are written to the socket, which
+//! preserves response order. Unparsed input moves with it, including a partial frame and its permit. The move
+//! is invisible to the client.
 
 use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use super::frames::FrameReader;
 use super::table::Net;
 use crate::security::Login;
 
-/// A connection on its way to another shard: all that is known of it.
+/// The state of a connection in transit to another shard.
 pub struct MovedConnection {
     pub(super) socket: OwnedFd,
     pub(super) local: SocketAddr,
@@ -37,12 +38,12 @@ pub struct MovedConnection {
 }
 
 impl MovedConnection {
-    /// The fetch session that was last told to the client, which has to come along; 0: none.
+    /// The id of the client's fetch session, which must move with the connection, or 0.
     pub fn fetch_session(&self) -> i32 {
         self.fetch_session
     }
 
-    /// Goes on with the connection on this shard, whose sockets are `net`.
+    /// Resumes the connection on the shard that owns `net`.
     pub fn arrive(self, net: &Rc<Net>) {
         broker_runtime::spawn(serve_moved(net.clone(), self));
     }

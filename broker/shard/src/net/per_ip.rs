@@ -16,7 +16,7 @@ pub struct PerIpLimits {
 }
 
 impl PerIpLimits {
-    /// None if no limit is set. Resolves host names, which blocks.
+    /// Returns `None` if no limit is set. Blocks while it resolves host names.
     pub fn new(config: &Config) -> Result<Option<PerIpLimits>, String> {
         let (default, mut overrides) = (config.max_connections_per_ip, HashMap::new());
         for limit in &config.max_connections_per_ip_overrides.0 {
@@ -41,7 +41,7 @@ impl PerIpLimits {
         has_room
     }
 
-    /// An admitted connection has closed.
+    /// Releases the slot of an admitted connection that has closed.
     pub fn release(&self, address: IpAddr) {
         if let Entry::Occupied(mut count) =
             self.open.lock().expect("no panic while locked").entry(address.to_canonical())

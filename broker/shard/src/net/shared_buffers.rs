@@ -1,24 +1,23 @@
-//! The buffers that a shard's connections receive small requests into: one after the other into the same, so that a silent connection holds none. With TLS
-//! there are others that answers are sealed into, which are lent until these are sent.
+//! Buffer pools that a shard's connections share, so that an idle connection holds no buffer. One pool
+//! receives small requests, and another holds encrypted responses until they are sent.
 //!
-//! A request that needs its bytes for a moment only (a produce request: they are in the journal's buffer after its first poll) reads them where they were received. Should it keep
-//! them all the same, as when it waits for room or goes to another shard, its buffer is lent until the last slice of it is dropped, on whatever thread; meanwhile
-//! another one is received into. So that requests that wait cannot take all memory, only a few are lent, and what comes then is copied.
+//! A Produce request reads its records in place, because they are in the journal's buffer after its first
+//! poll. If it holds them longer, for example to wait for journal space or to cross to another shard, the
+//! buffer stays lent until its last slice is dropped, on any thread, and another buffer is used. Only a few
+//! buffers may be lent, so that waiting requests cannot exhaust memory. Further requests are copied.
 //!
-//! Tried, and not kept: every request takes its buffer along until it is answered. With 2,000 connections that takes
-//! 30 MB more.
+//! Letting every request hold its buffer until its response would cost 30 MB more with 2,000 connections.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// Size of those that are received into.
 pub const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
-/// As many may be lent. With the one that is received into they are what a shard has, outside its memory budget.
+/// The maximum number of lent buffers. These and the buffer in use are not charged to the memory budget.
 const LENT_MAX: usize = 4;
 
-/// One of them.
+/// A reference-counted buffer from a pool.
 #[derive(Clone)]
 pub struct SharedBuffer {
     memory: Arc<Vec<u8>>,
@@ -29,7 +28,7 @@ impl SharedBuffer {
         SharedBuffer { memory: Arc::new(vec![0; bytes]) }
     }
 
-    /// Its memory, to write to; none while somebody reads from it.
+    /// Returns the memory for writing, or `None` while it is lent.
     pub fn writable(&mut self) -> Option<&mut Vec<u8>> {
         Arc::get_mut(&mut self.memory)
     }
@@ -38,7 +37,7 @@ impl SharedBuffer {
         Arc::strong_count(&self.memory) > 1
     }
 
-    /// Its memory, to keep slices of.
+    /// Shares the memory as `Bytes`. The buffer is lent until all slices are dropped.
     pub fn lend(&self) -> Bytes {
         Bytes::from_owner(self.clone())
     }
@@ -50,33 +49,33 @@ impl AsRef<[u8]> for SharedBuffer {
     }
 }
 
-/// All of a shard, for one purpose.
+/// A shard's pool of equally sized buffers.
 pub struct SharedBuffers {
-    /// Size of each.
+    /// The size of each buffer.
     bytes: usize,
-    /// The last that was received into first. They are free, or lent and may have become free since.
+    /// Free and lent buffers, most recently used first.
     kept: RefCell<Vec<SharedBuffer>>,
 }
 
 impl SharedBuffers {
-    /// Buffers of this size; they are made when they are needed.
+    /// Creates an empty pool. Buffers are allocated on demand.
     pub fn new(bytes: usize) -> SharedBuffers {
         SharedBuffers { bytes, kept: RefCell::default() }
     }
 
-    /// One that nobody reads from.
+    /// Takes a free buffer, or allocates one.
     pub fn take(&self) -> SharedBuffer {
         let mut kept = self.kept.borrow_mut();
         let free = kept.iter_mut().position(|buffer| buffer.writable().is_some());
         free.map_or_else(|| SharedBuffer::new(self.bytes), |place| kept.remove(place))
     }
 
-    /// Whether requests may keep slices of the one that has been taken.
+    /// Whether another buffer may be lent.
     pub fn may_lend(&self) -> bool {
         self.kept.borrow().iter().filter(|buffer| buffer.is_lent()).count() < LENT_MAX
     }
 
-    /// Takes it back, lent or not.
+    /// Returns a buffer to the pool, even if it is lent.
     pub fn put_back(&self, buffer: SharedBuffer) {
         self.kept.borrow_mut().insert(0, buffer);
     }
@@ -98,7 +97,7 @@ mod tests {
         let lent = first.lend().slice(10..20);
         buffers.put_back(first);
         let mut second = buffers.take();
-        assert_ne!(address(&second), place, "somebody reads from the first");
+        assert_ne!(address(&second), place, "the first buffer is lent");
         assert!(second.writable().is_some());
         buffers.put_back(second);
         std::thread::spawn(move || drop(lent)).join().expect("joined");

@@ -1,4 +1,5 @@
-//! All connections of one shard: what they share, and the sweeper that closes those which are idle or stuck.
+//! The connection table of a shard: shared state, limits, and the sweeper that closes idle and stalled
+//! connections.
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -30,41 +31,40 @@ use crate::security::tls::ListenerTls;
 
 const LOGGER: &str = "broker::net::table";
 
-/// How often the sweeper looks at all connections.
+/// How often the sweeper checks all connections.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long abandoned connections may take to go.
+/// How long to wait for connections that are force-closed at shutdown.
 const ABANDONING: Duration = Duration::from_secs(2);
 
-/// What one connection may cost.
+/// The limits and settings of client connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// `socket.request.max.bytes`
     pub frame_bytes_max: usize,
     /// `sasl.server.max.receive.size`
     pub login_frame_bytes_max: usize,
-    /// For each listener, whether its clients have to say first who they are.
+    /// Whether each listener requires SASL authentication.
     pub logins: Vec<bool>,
-    /// Connections of the whole broker.
+    /// `max.connections`, across all shards.
     pub connections_max: usize,
-    /// Requests of one connection in progress.
+    /// The maximum number of requests in flight per connection.
     pub in_flight_max: usize,
-    /// Answers waiting for one socket, beyond which the connection is not read.
+    /// The size of unsent responses above which a connection is not read.
     pub queued_response_bytes: usize,
-    /// Neither sending nor awaiting anything.
+    /// `connections.max.idle.ms`
     pub idle: Duration,
-    /// The longest lock on a record of a share group.
+    /// The maximum record lock duration of a share group.
     pub share_lock: Duration,
-    /// Stuck inside a request, or not taking answers.
+    /// How long a client may stall within a request, or leave responses unread.
     pub stall: Duration,
-    /// Whether connections move to the shard that most of their traffic is for.
+    /// Whether connections move to the shard that serves most of their traffic.
     pub moves: bool,
-    /// Where answers are sent without copying.
+    /// When responses use zero-copy sends.
     pub zero_copy: ZeroCopy,
 }
 
 impl Limits {
-    /// Whether the listener's clients have to say first who they are.
     pub(super) fn has_login(&self, listener: ListenerId) -> bool {
         self.logins.get(usize::from(listener.0)).copied().unwrap_or(false)
     }
@@ -96,48 +96,45 @@ impl From<&Config> for Limits {
     }
 }
 
-/// Answers one request; polled once as soon as the request is there, in the order of receipt.
+/// Handles one request. The future is polled once on arrival, in request order.
 pub type Dispatch = dyn Fn(&Rc<Connection>, Bytes) -> LocalBoxFuture<'static, DispatchOutcome>;
 
-/// Whether requests must stay in the sockets for now; if so, the task is woken later.
+/// Returns whether connections must stop reading. If so, the task is woken later.
 pub type Congestion = dyn Fn(&mut Context<'_>) -> bool;
 
-/// Gives a connection to another shard, which calls [`MovedConnection::arrive`].
+/// Sends a connection to another shard, which calls [`MovedConnection::resume`].
 pub type HandOver = dyn Fn(ShardId, MovedConnection);
 
-/// Takes note of a client that is not let in, and of the reason.
+/// Reports a rejected client and the reason.
 pub type NoteRefusal = dyn Fn(&Connection, &str);
 
-/// Why a new connection is closed at once.
+/// The reason for closing a new connection immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// `max.connections` is reached.
     TooMany,
     /// `max.connections.per.ip` is reached.
     TooManyFromAddress,
-    /// The file descriptors that are left are for the journal, segments, other nodes and operators.
+    /// The remaining file descriptors are reserved for the journal, segments, links and the admin port.
     NoDescriptor,
-    /// The broker stops.
+    /// The broker is shutting down.
     Stopping,
 }
 
-/// What connections need from the rest of the broker.
+/// Callbacks from connections into the rest of the broker.
 pub struct Services {
-    /// Answers requests.
     pub dispatch: Box<Dispatch>,
-    /// Says when to stop reading.
     pub congestion: Box<Congestion>,
-    /// Is told every request's key and how long it took.
+    /// Records the API key and latency of each request.
     pub record_request: Box<dyn Fn(i16, Duration)>,
-    /// Says how long a new connection of this address is not read.
+    /// Returns the throttle time for a new connection from an address.
     pub connection_wait_ms: Box<dyn Fn(IpAddr) -> i64>,
-    /// Is told of a client that is not let in because of its certificate, and why.
+    /// Called when a client's certificate is rejected.
     pub certificate_refused: Box<NoteRefusal>,
-    /// Takes connections to other shards.
     pub hand_over: Box<HandOver>,
 }
 
-/// What all connections of a shard share.
+/// The state shared by all connections of a shard.
 pub struct Net {
     pub(super) shard: ShardId,
     pub(super) limits: Limits,
@@ -145,11 +142,11 @@ pub struct Net {
     pub(super) budget: Budget,
     pub(super) pulse: Arc<Pulse>,
     pub(super) receive_buffers: SharedBuffers,
-    /// Answers are sealed into them.
+    /// Buffers for encrypted responses.
     pub(super) seal_buffers: SharedBuffers,
     pub(super) counters: NetCounters,
     pub(super) zero_copy_counters: ZeroCopyCounters,
-    /// Closed connections whose memory the kernel still reads from.
+    /// The number of closed connections with pending zero-copy sends.
     pub(super) lingering: Cell<usize>,
     /// `max.connections`, which can change while clients are connected.
     connections_max: Cell<usize>,
@@ -159,7 +156,7 @@ pub struct Net {
     pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
     next_id: Cell<u64>,
     started: Instant,
-    /// For each listener what its clients agree on with this broker, if it has TLS. New connections take what is there.
+    /// The current TLS configuration of each listener, which new connections use.
     tls: RefCell<Vec<Option<ListenerTls>>>,
     drained: RefCell<Vec<Waker>>,
     stopping: Cell<bool>,
@@ -184,7 +181,7 @@ pub(super) struct NetCounters {
 }
 
 impl Net {
-    /// `open_in_broker` counts the connections of all shards together.
+    /// `broker_connections` counts the open connections of all shards.
     pub fn new(
         shard: ShardId,
         limits: Limits,
@@ -217,7 +214,7 @@ impl Net {
         })
     }
 
-    /// From now on, the listener's new connections have TLS in this way.
+    /// Sets the TLS configuration for the listener's new connections.
     pub fn set_tls(&self, listener: ListenerId, tls: ListenerTls) {
         let (mut all, index) = (self.tls.borrow_mut(), usize::from(listener.0));
         if all.len() <= index {
@@ -232,17 +229,17 @@ impl Net {
         Some(Arc::clone(&all.get(usize::from(listener.0))?.as_ref()?.config))
     }
 
-    /// When the first of the listeners' certificates ends, in seconds since the epoch.
+    /// The earliest expiry of the listeners' certificates, in seconds since the epoch.
     pub fn certificate_ends_s(&self) -> Option<i64> {
         self.tls.borrow().iter().flatten().map(|tls| tls.ends_s).min()
     }
 
-    /// `max.connections` has changed; connections that are open stay.
+    /// Updates `max.connections`. Existing connections stay open.
     pub fn set_connections_max(&self, connections_max: usize) {
         self.connections_max.set(connections_max);
     }
 
-    /// Milliseconds since this shard's sockets were opened.
+    /// Milliseconds since this table was created.
     pub(super) fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -251,7 +248,7 @@ impl Net {
         self.next_id.replace(self.next_id.get() + 1)
     }
 
-    /// Takes the connection in, unless there are too many or the broker is stopping.
+    /// Registers a new connection, unless a limit is reached or the broker is stopping.
     pub(super) fn admit(&self, connection: &Rc<Connection>) -> Result<(), Refusal> {
         if self.stopping.get() {
             return Err(Refusal::Stopping);
@@ -268,7 +265,8 @@ impl Net {
         Ok(())
     }
 
-    /// Counts a connection that is closed at once, and tells it in the log, by its host: lines that repeat are counted there.
+    /// Counts and logs a rejected connection. The line omits the port, so that the logger can collapse
+    /// repeats.
     pub(super) fn note_refusal(&self, peer: SocketAddr, why: Refusal) {
         self.counters.refused.increment();
         if why == Refusal::Stopping {
@@ -282,7 +280,8 @@ impl Net {
         broker_log::warn!(host = %peer.ip(), why, "rejecting new connections");
     }
 
-    /// Takes in a connection that another shard has let go of; it counts in the broker already. False: the broker is stopping, and it is closed.
+    /// Registers a connection moved from another shard, which already counts toward the limits. Returns
+    /// `false` if the broker is stopping and the connection must be closed.
     pub(super) fn take_over(&self, connection: &Rc<Connection>) -> bool {
         if self.stopping.get() {
             self.release(connection);
@@ -293,7 +292,7 @@ impl Net {
         true
     }
 
-    /// Lets another shard go on with the connection.
+    /// Transfers the connection to the shard `target`.
     pub(super) fn hand_over(&self, connection: &Connection, target: ShardId, moved: MovedConnection) {
         broker_log::debug!(peer = %connection.peer, from = %self.shard, to = %target, "moving connection to another shard");
         self.counters.moved_away.increment();
@@ -328,17 +327,17 @@ impl Net {
         self.connections.borrow().is_empty() && self.lingering.get() == 0
     }
 
-    /// Whether the broker stops and does not wait for clients any more.
+    /// Whether the shutdown timeout has expired.
     pub(super) fn is_abandoning(&self) -> bool {
         self.abandoning.get()
     }
 
-    /// Open connections of this shard.
+    /// The number of open connections on this shard.
     pub fn open(&self) -> usize {
         self.connections.borrow().len()
     }
 
-    /// Closes idle and stuck connections, for ever. Spawn it once.
+    /// Periodically closes idle and stalled connections. Spawn it once.
     pub async fn sweep(self: Rc<Self>) {
         loop {
             broker_runtime::sleep(SWEEP_INTERVAL).await;
@@ -350,7 +349,7 @@ impl Net {
         let (idle_ms, stall_ms) = (self.limits.idle.as_millis() as u64, self.limits.stall.as_millis() as u64);
         for connection in self.connections.borrow().values() {
             let quiet_ms = now_ms.saturating_sub(connection.progress_ms.get());
-            // A consumer may be silent for as long as its records are locked.
+            // A share consumer may be idle for as long as its records are locked.
             let lock_ms =
                 if connection.has_share_session() { self.limits.share_lock.as_millis() as u64 } else { 0 };
             if connection.is_waiting_for_client.get() && quiet_ms > stall_ms {
@@ -361,7 +360,8 @@ impl Net {
         }
     }
 
-    /// Reads no further requests, finishes those in progress, closes; connections that take longer than `limit` are closed anyhow.
+    /// Stops reading, completes the requests in flight, and closes all connections. Connections that take
+    /// longer than `limit` are force-closed.
     pub async fn drain(&self, limit: Duration) {
         self.stopping.set(true);
         let close_all = |reason: fn() -> CloseReason| {
@@ -375,7 +375,7 @@ impl Net {
             );
             self.abandoning.set(true);
             close_all(|| CloseReason::Abandoned);
-            // What the kernel does not let go of even then is left to it.
+            // Buffers that the kernel still holds after this are leaked.
             broker_runtime::timeout(ABANDONING, self.empty()).await;
         }
     }
@@ -467,7 +467,7 @@ impl Net {
     }
 }
 
-/// Counts requests in the given metrics.
+/// Returns a `record_request` callback that updates `metrics`.
 pub fn recorder(metrics: Rc<impl AsRef<RequestMetrics> + 'static>) -> Box<dyn Fn(i16, Duration)> {
     Box::new(move |key, took| (*metrics).as_ref().record(key, took))
 }

@@ -1,4 +1,4 @@
-//! Taking links in.
+//! Accepts incoming links and runs the acceptor's side of the handshake.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -25,13 +25,14 @@ use crate::net::socket;
 
 const LOGGER: &str = "broker::cluster::accept";
 
-/// Attempts that one shard has under way at once; more are closed. The nodes of a cluster need a few each.
+/// The limit on concurrent handshakes per shard; further connections are closed. Each node of a cluster needs
+/// only a few.
 const ATTEMPTS_MAX: usize = 256;
-/// Of these, so many may use the descriptors that are kept for links.
+/// The number of concurrent handshakes that may use the descriptors reserved for links.
 const ATTEMPTS_RESERVED: usize = descriptors::LINKS_RESERVED / 3;
 const BACKLOG: u32 = 128;
 
-/// Takes links in on this socket from now on. Call it on each shard's executor with its own socket.
+/// Starts accepting links on `socket`. Call it on each shard's executor, with that shard's socket.
 pub fn listen(cluster: &Rc<Cluster>, socket: StdListener) -> io::Result<()> {
     let listener = TcpListener::listen(socket.into(), BACKLOG)?;
     runtime::spawn(accept_all(Rc::clone(cluster), listener));
@@ -67,7 +68,7 @@ impl Cluster {
                 self.counters.accepted.increment();
                 self.place(wire, &hello, &*handler);
             }
-            // This node is starting, and the other one will try again.
+            // This node is still starting, and the peer will retry.
             Err(error @ LinkError::Unwanted(Verdict::NotServed)) => {
                 broker_log::debug!(%peer, %error, "rejected a link")
             }
@@ -82,7 +83,8 @@ impl Cluster {
         }
     }
 
-    /// Serves the link, or gives it to the shard that is its better home. Without a descriptor to spare it is served where it is.
+    /// Serves the link here, or moves a replication link to the shard that matches the dialer's. The link
+    /// stays if its descriptor cannot be duplicated.
     fn place(&self, wire: Wire, hello: &Hello, handler: &Handler) {
         let neighbours = self.neighbours.borrow();
         if let Some(neighbours) = neighbours.as_ref().filter(|_| hello.purpose == Purpose::Replication) {

@@ -1,9 +1,11 @@
-//! Encryption between the nodes of a cluster: TLS 1.3, without an authority.
+//! Link encryption: TLS 1.3 with raw public keys and no certificate authority.
 //!
-//! Each process makes a key for itself when it starts. Whoever dials does not know it beforehand; the proofs of the handshake ([`super::handshake`]) cover it. Somebody in the
-//! middle has another key, so that the proofs, which need the cluster's secret, do not fit.
+//! Each process generates a key at startup. The dialer does not know that key in advance, but the handshake's
+//! proofs ([`super::handshake`]) cover it. A man in the middle presents a different key, and cannot produce
+//! matching proofs without the cluster secret.
 //!
-//! A node that takes a link in sees by its first byte whether it is encrypted. So a cluster changes over node by node: see `cluster_tls`.
+//! The acceptor detects TLS from the first byte, so a cluster can migrate one node at a time; see
+//! `cluster_tls`.
 
 use std::io;
 use std::sync::Arc;
@@ -25,12 +27,12 @@ use super::error::LinkError;
 use crate::net::send::Outgoing;
 use crate::net::tls::{self, Opened, Session, Side};
 
-/// The first byte of an encrypted link.
+/// The content type of a TLS handshake record, which is the first byte of an encrypted link.
 pub const FIRST_BYTE: u8 = 0x16;
-/// Received at once.
+/// The maximum size of one socket read.
 const RECEIVE_BYTES: usize = 32 << 10;
 
-/// What this process encrypts links by.
+/// This process's key and TLS configurations for links.
 #[derive(Debug, Clone)]
 pub struct LinkKeys {
     server: Arc<ServerConfig>,
@@ -40,10 +42,10 @@ pub struct LinkKeys {
 }
 
 impl LinkKeys {
-    /// Makes a key.
+    /// Generates a key pair.
     ///
     /// # Errors
-    /// There is no randomness.
+    /// The system's random number generator failed.
     pub fn new() -> Result<LinkKeys, String> {
         let failed =
             |error: &dyn std::fmt::Display| format!("cannot generate a TLS key for cluster links: {error}");
@@ -61,7 +63,7 @@ impl LinkKeys {
             .map_err(|error| failed(&error))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(resolver));
-        // Links last.
+        // Links are long-lived, so session resumption is not needed.
         server.send_tls13_tickets = 0;
         let verifier = AnyKey(crypto.signature_verification_algorithms);
         let client = ClientConfig::builder_with_provider(crypto)
@@ -73,7 +75,7 @@ impl LinkKeys {
         Ok(LinkKeys { server: Arc::new(server), client: Arc::new(client), public })
     }
 
-    /// The two sides of a session that has not begun.
+    /// Returns a server and a client session, before their handshake.
     #[cfg(test)]
     pub fn sessions(&self) -> (Session<UnbufferedServerConnection>, Session<UnbufferedClientConnection>) {
         let name = ServerName::try_from("node.cluster").expect("a name");
@@ -83,7 +85,7 @@ impl LinkKeys {
     }
 }
 
-/// Takes any key, if the other side has it: whose it is is proved afterwards.
+/// Accepts any key that the peer proves it holds. The link handshake authenticates the key afterwards.
 #[derive(Debug)]
 struct AnyKey(WebPkiSupportedAlgorithms);
 
@@ -131,17 +133,16 @@ impl ServerCertVerifier for AnyKey {
     }
 }
 
-/// What a link needs of either side of its session.
+/// An object-safe interface to a client or server TLS session.
 pub trait Cipher: Send {
-    /// Appends what it opens; see [`Session::open`].
+    /// Appends the decrypted data to `plaintext`; see [`Session::open`].
     fn open(&mut self, received: &mut [u8], content: &mut Vec<u8>) -> Result<Opened, LinkError>;
-    /// See [`tls::seal`].
+    /// See [`tls::encrypt`].
     fn seal(&mut self, content: &mut Outgoing) -> Option<Bytes>;
     /// See [`Session::receive_limit`].
     fn receive_limit(&self, room: usize) -> usize;
-    /// Whether the two sides have not agreed yet.
     fn is_handshaking(&self) -> bool;
-    /// The key that the other side has shown.
+    /// The public key that the peer presented.
     fn key(&self) -> Option<&[u8]>;
 }
 
@@ -164,12 +165,12 @@ impl<S: Side> Cipher for Session<S> {
     }
 }
 
-/// A session with what it has opened and nobody has taken yet.
+/// The TLS session of a link, with its buffers.
 pub struct Sealed {
     cipher: Box<dyn Cipher>,
     opened: Vec<u8>,
     received: Vec<u8>,
-    /// What the session has to say for itself; it goes with the next frame.
+    /// TLS protocol messages, which are sent with the next frame.
     reply: Vec<u8>,
 }
 
@@ -178,14 +179,14 @@ impl Sealed {
         Sealed { cipher: Box::new(cipher), opened: Vec::new(), received: Vec::new(), reply: Vec::new() }
     }
 
-    /// Memory for received bytes, and how many.
+    /// Returns the buffer for ciphertext and the maximum number of bytes to receive into it.
     pub fn room(&mut self) -> (&mut Vec<u8>, usize) {
         let limit = self.cipher.receive_limit(RECEIVE_BYTES).max(1);
         self.received.reserve_exact(limit);
         (&mut self.received, limit)
     }
 
-    /// Opens what was received.
+    /// Decrypts the received ciphertext.
     pub fn open(&mut self) -> Result<(), LinkError> {
         let opened = self.cipher.open(&mut self.received, &mut self.opened);
         self.received.clear();
@@ -193,17 +194,17 @@ impl Sealed {
         Ok(())
     }
 
-    /// What is opened.
+    /// The decrypted data that has not been consumed yet.
     pub fn opened(&self) -> &[u8] {
         &self.opened
     }
 
-    /// So much of it has been taken.
+    /// Discards the first `bytes` of the plaintext.
     pub fn taken(&mut self, bytes: usize) {
         self.opened.drain(..bytes);
     }
 
-    /// Seals a part of the content.
+    /// Encrypts and removes a prefix of `plaintext`.
     pub fn seal(&mut self, content: &mut Outgoing) -> io::Result<Bytes> {
         let sealed = self
             .cipher
@@ -218,25 +219,23 @@ impl Sealed {
     }
 }
 
-/// A connection on its way to become a link.
+/// A connection during the link handshake, with or without TLS.
 pub struct Wire {
-    /// The connection.
     pub stream: TcpStream,
-    /// The session, if there is one.
+    /// `None` without encryption.
     pub sealed: Option<Sealed>,
-    /// The key of who has taken the link in, which the proofs cover; empty without encryption.
+    /// The acceptor's public key, which the proofs cover. Empty without encryption.
     pub key: Vec<u8>,
 }
 
 impl Wire {
-    /// Without encryption.
     pub fn plain(stream: TcpStream) -> Wire {
         Wire { stream, sealed: None, key: Vec::new() }
     }
 
-    /// Agrees with who is dialed.
+    /// Performs the TLS handshake as the client.
     pub async fn dialing(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
-        // The name is of no consequence, and a session has to have one.
+        // rustls requires a server name, but it is not verified.
         let name = ServerName::try_from("node.cluster").expect("a name");
         let session = UnbufferedClientConnection::new(Arc::clone(&keys.client), name);
         let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
@@ -246,7 +245,7 @@ impl Wire {
         Ok(wire)
     }
 
-    /// Agrees with who dials, of whom the first byte has come.
+    /// Performs the TLS handshake as the server. The caller has already consumed the first byte.
     pub async fn accepting(stream: TcpStream, keys: &LinkKeys) -> Result<Wire, LinkError> {
         let session = UnbufferedServerConnection::new(Arc::clone(&keys.server));
         let session = session.map_err(|error| LinkError::Garbage(error.to_string()))?;
@@ -269,7 +268,6 @@ impl Wire {
         }
     }
 
-    /// Fills the buffer.
     pub async fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), LinkError> {
         let Some(sealed) = &mut self.sealed else { return Ok(self.stream.read_exact(buffer).await?) };
         while sealed.opened.len() < buffer.len() {
@@ -281,7 +279,6 @@ impl Wire {
         Ok(())
     }
 
-    /// Sends all of it.
     pub async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         let Some(sealed) = &mut self.sealed else { return Ok(self.stream.write_all(bytes).await?) };
         let mut content = Outgoing::default();

@@ -1,4 +1,4 @@
-//! Opening links, and opening them again.
+//! Opens links to other nodes, with backoff for reconnects.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -23,26 +23,26 @@ use crate::net::{resolver, socket};
 const LOGGER: &str = "broker::cluster::dial";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// For the whole exchange of proofs.
+/// Applies separately to the TLS handshake and to the exchange of proofs.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest delay between two attempts to dial a node.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// How long to wait before the next attempt: longer with each failure, and never quite the same.
+/// Exponential backoff with jitter.
 #[derive(Debug, Default)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// One more attempt has failed: the pause before the next one.
+    /// Records a failure and returns the delay before the next attempt.
     pub fn failed(&mut self) -> Duration {
         self.failed_with(runtime::random_bits())
     }
 
-    /// The same, with uniform bits of the caller's.
+    /// Like `next_delay`, with the caller's uniformly random bits for the jitter.
     pub fn failed_with(&mut self, random_bits: u64) -> Duration {
         let longest = BACKOFF_MAX.min(BACKOFF_MIN * 2u32.saturating_pow(self.failures.min(10)));
         self.failures += 1;
@@ -50,28 +50,28 @@ impl Backoff {
         longest / 2 + longest / 2 * share as u32 / 1024
     }
 
-    /// It has worked.
+    /// Resets the backoff after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }
 
-    /// Whether the last attempt was the first of a row to fail: worth a line in the log.
+    /// Whether exactly one attempt has failed since the last success. Callers log only that failure.
     pub fn is_first(&self) -> bool {
         self.failures == 1
     }
 }
 
-/// What a node says about itself when a link is opened.
+/// The information that a node reports about itself in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Greeting {
-    /// Its cluster; nil if it does not belong to one yet.
+    /// Nil if the node does not belong to a cluster yet.
     pub cluster_id: Uuid,
-    /// The newest format version that it supports.
+    /// The newest format version that the node supports.
     pub format_version: FormatVersion,
 }
 
 impl Cluster {
-    /// Opens a link to a node at an address, once.
+    /// Opens a link to `node` at `address`, without retries.
     pub async fn dial(
         &self,
         node: BrokerId,
@@ -82,7 +82,7 @@ impl Cluster {
         Ok(self.open(wire.stream, wire.sealed, node, purpose, challenge.payload_bytes_max))
     }
 
-    /// Authenticates a node, and returns what it says about itself.
+    /// Authenticates a node, and returns its cluster id and format version.
     pub async fn greet(&self, node: BrokerId, address: &HostPort) -> Result<Greeting, LinkError> {
         // Every node of every release serves this purpose.
         let (_, Challenge { cluster_id, format_version, .. }) =
@@ -116,7 +116,7 @@ impl Cluster {
         Err(last)
     }
 
-    /// Connects to one address, with or without encryption as `cluster_tls` says, and authenticates both sides.
+    /// Connects to one address, with encryption according to `cluster_tls`, and authenticates both sides.
     async fn negotiate(
         &self,
         info: &ClusterInfo,
@@ -147,7 +147,8 @@ impl Cluster {
         }
     }
 
-    /// Both sides say who they are, and prove it. `is_fallback`: the wire is in clear text because the TLS handshake failed.
+    /// Performs mutual authentication. `is_fallback` means that the connection is plaintext because the TLS
+    /// handshake failed.
     async fn authenticate(
         &self,
         info: &ClusterInfo,
@@ -174,7 +175,7 @@ async fn connect_to(target: SocketAddr) -> Result<TcpStream, LinkError> {
     Ok(stream)
 }
 
-/// Answers what the acceptor has said about itself.
+/// Runs the dialer's side of the handshake, and returns the acceptor's verified challenge.
 async fn prove(
     info: &ClusterInfo,
     stream: &mut Wire,
@@ -186,7 +187,7 @@ async fn prove(
     let mut heard = [0; OPENING_BYTES];
     stream.read_exact(&mut heard).await?;
     let challenge = Challenge::decode(&heard)?;
-    // A forged statement passes here, and fails at the proofs.
+    // A forged `tls` field passes this check, but fails the proofs.
     if is_fallback && !info.tls_peers.allows_clear_text(hello.to, challenge.tls) {
         let error = LinkError::Downgrade(hello.to);
         broker_log::warn!(node = hello.to.0, %error, "cannot open a link");
@@ -195,7 +196,7 @@ async fn prove(
     let transcript = Transcript { hello: said, challenge: heard, key: stream.key.clone() };
     stream.write_all(&transcript.proof(&info.secret)).await?;
     let mut welcome = [0; WELCOME_BYTES];
-    // A side that does not believe the proof ends the connection without a word.
+    // An acceptor that rejects the proof closes the connection without a response.
     stream.read_exact(&mut welcome).await.map_err(|_| LinkError::NotProved)?;
     match transcript.check_welcome(&info.secret, &welcome)? {
         Verdict::OtherNode if hello.to == handshake::ANY_NODE => Ok(challenge),

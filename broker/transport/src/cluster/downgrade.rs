@@ -1,7 +1,9 @@
-//! When `cluster_tls = "auto"` may fall back to clear text: only for a node that closes the TLS handshake and is not known to support encryption.
+//! Downgrade protection. `cluster_tls = "auto"` falls back to plaintext only for a node that closes the TLS
+//! handshake and is not known to support encryption.
 //!
-//! Anybody on the path can break a TLS handshake, so its failure proves nothing. The acceptor's [`TlsSupport`] is covered by the proofs of the cluster
-//! secret. Nodes of earlier releases do not state it; they are known to support encryption once they have had an encrypted link with this process.
+//! An on-path attacker can break a TLS handshake, so its failure proves nothing. The acceptor's
+//! [`TlsSupport`] is authenticated with the cluster secret. Nodes of earlier releases do not advertise it;
+//! they are known to support encryption once they have had an encrypted link with this process.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,7 +23,7 @@ impl TlsPeers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
     }
 
-    /// Whether a link to the node may fall back to clear text, given what the node states in its challenge.
+    /// Whether a link to the node may fall back to plaintext, given the support advertised in its challenge.
     pub(super) fn allows_clear_text(&self, node: BrokerId, stated: TlsSupport) -> bool {
         match stated {
             TlsSupport::Enabled => false,
@@ -31,7 +33,8 @@ impl TlsPeers {
     }
 }
 
-/// Whether a TLS handshake ended as it does with a node without TLS, which closes the connection at once. A timeout is no such sign.
+/// Whether the handshake failed as it does with a node without TLS, which closes the connection immediately.
+/// A timeout does not count.
 pub(super) fn is_rejection_of_tls(error: &LinkError) -> bool {
     match error {
         LinkError::Closed => true,

@@ -1,28 +1,25 @@
-//! Why a link cannot be opened, or has ended.
+//! Link errors and handshake verdicts.
 
 use std::{fmt, io};
 
 use coord::types::BrokerId;
 
-/// Why there is no link, or none any more.
+/// The reason why a link could not be opened or used.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The node's address is not known.
     #[error("the address of node {0} is unknown")]
     UnknownNode(BrokerId),
-    /// This node is by itself.
     #[error("this node is not part of a cluster")]
     NoCluster,
-    /// The connection could not be made, or broke.
+    /// The connection could not be established, or failed later.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The other side did not say what it has to in time.
     #[error("timed out waiting for the peer")]
     Silent,
-    /// The other side does not know the secret, or is no node at all.
+    /// The peer does not have the secret, or is not a node.
     #[error("authentication failed: the peer did not prove that it has the same cluster secret")]
     NotProved,
-    /// Here all links are encrypted.
+    /// This node requires TLS, and the peer connected without it.
     #[error(
         "this node has cluster_tls = \"required\", but the peer does not use TLS: it has cluster_tls = \"off\" or runs an earlier version"
     )]
@@ -30,24 +27,20 @@ pub enum LinkError {
     /// The TLS handshake failed with a node that supports it.
     #[error("TLS handshake failed although node {0} supports encryption; not falling back to plaintext")]
     Downgrade(BrokerId),
-    /// The other side said something that it should not.
     #[error("protocol violation by peer: {0}")]
     Garbage(String),
-    /// The other side has proved itself and does not want the link.
+    /// The peer authenticated itself and rejected the link.
     #[error("rejected by peer: {0}")]
     Refused(Verdict),
-    /// This side does not want the link.
+    /// This node rejected the link.
     #[error("rejected: {0}")]
     Unwanted(Verdict),
-    /// The other side takes no frames of this size. The link stays open: nothing of the frame was sent.
+    /// The payload exceeds the peer's limit. Nothing was sent, and the link stays open.
     #[error("frame of {bytes} bytes exceeds the peer's limit of {bytes_max}")]
     TooLarge {
-        /// The payload. Bytes.
         bytes: usize,
-        /// What the other side takes. Bytes.
         bytes_max: usize,
     },
-    /// The link was closed.
     #[error("the link is closed")]
     Closed,
 }
@@ -67,16 +60,14 @@ impl LinkError {
     }
 }
 
-/// What the acceptor thinks of a dialer who has proved itself.
+/// The acceptor's decision about an authenticated dialer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The link is open.
     Welcome,
-    /// The two belong to different clusters.
     OtherCluster,
-    /// The dialer wants another node, or has the same number as this one.
+    /// The dialer addressed another node, or has the same id as the acceptor.
     OtherNode,
-    /// Nobody takes links of this purpose here, or not yet.
+    /// No handler is registered for the link's purpose, at least not yet.
     NotServed,
 }
 

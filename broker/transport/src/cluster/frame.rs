@@ -1,45 +1,46 @@
-//! Frames: what goes over a link once it is open.
+//! The frame format of an open link.
 //!
 //! ```text
 //! frame := length u32 | CRC-32C of the payload u32 | payload
 //! ```
-//! Integers are big-endian. The length is checked against what this node takes before anything is allocated, and memory is taken as bytes come in: announcing
-//! much and sending nothing takes nothing.
+//! Integers are big-endian. The length is checked against this node's limit before anything is allocated, and
+//! the buffer grows as data arrives, so a peer cannot reserve much memory just by announcing a large frame.
 //!
-//! What a node takes does not depend on its settings: whatever the leader of a partition has accepted has to fit into the logs of its followers, and whatever a
-//! broker has accepted for the active controller has to get there. The acceptor of a link says what it takes ([`super::handshake`]).
+//! A node's limit does not depend on its settings: any batch that a leader accepts must reach its followers,
+//! and any request that a broker accepts must reach the active controller. The acceptor advertises its limit
+//! in the [`super::handshake`].
 
 use bytes::Bytes;
 
 use super::error::LinkError;
 use super::purpose::Purpose;
 
-/// Length and checksum.
+/// The size of the length and checksum fields.
 pub const HEADER_BYTES: usize = 8;
 
-/// The longest payload that this node takes: the largest batch that a log holds, and what goes along with it.
+/// The largest payload that this node accepts: the largest batch that a log can hold, plus overhead.
 pub const PAYLOAD_BYTES_MAX: usize = (1 << 30) + (4 << 20);
 
-/// A node that does not say what it takes has room for this many bytes around a request.
+/// The overhead around a request that a peer without an advertised limit accepts.
 const CONTROL_EXTRA_BYTES: usize = 1 << 10;
-/// And takes so many times the largest request from a leader.
+/// The multiple of the maximum request size that such a peer accepts for replication and repair.
 const REPLICATION_SHARE: usize = 2;
-/// And messages of the quorum, of which a metadata snapshot is one, up to this size.
+/// The largest quorum message, including metadata snapshots, that such a peer accepts.
 const QUORUM_BYTES_MAX: usize = 512 << 20;
 
-/// The longest payload that each end of a link takes. Bytes.
+/// The maximum payload size at each end of a link, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// This end.
     pub here: usize,
-    /// The other end.
     pub there: usize,
-    /// Whether the other end has said so; otherwise it goes by its own settings, and most nodes of a cluster have the same.
+    /// Whether the peer advertised its limit. Otherwise the limit depends on the peer's settings, which are
+    /// assumed to equal this node's.
     pub is_said: bool,
 }
 
 impl Limits {
-    /// `said` is what the other end has said, 0 if nothing; `request_bytes_max` is this node's `socket.request.max.bytes`.
+    /// `advertised` is the peer's limit, or 0 if unknown. `request_bytes_max` is this node's
+    /// `socket.request.max.bytes`.
     pub fn new(purpose: Purpose, said: u32, request_bytes_max: usize) -> Limits {
         let there = match purpose {
             _ if said > 0 => said as usize,
@@ -53,7 +54,7 @@ impl Limits {
     }
 }
 
-/// What stands in front of a payload of these segments.
+/// Encodes the header for the payload `segments`.
 pub fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
     let length: usize = segments.iter().map(Bytes::len).sum();
     let length = u32::try_from(length).expect("a payload is far below 4 GiB");
@@ -64,16 +65,14 @@ pub fn header(segments: &[Bytes]) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// What a header says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announced {
-    /// Length of the payload.
     pub length: usize,
     checksum: u32,
 }
 
 impl Announced {
-    /// Reads a header; a payload of more than `limit` bytes is refused.
+    /// Decodes a header, and rejects payloads larger than `limit`.
     pub fn read(header: &[u8; HEADER_BYTES], limit: usize) -> Result<Announced, LinkError> {
         let number = |at: usize| u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
         let length = number(0) as usize;
@@ -83,7 +82,6 @@ impl Announced {
         Ok(Announced { length, checksum: number(4) })
     }
 
-    /// Checks the payload.
     pub fn check(&self, payload: &[u8]) -> Result<(), LinkError> {
         match crc32c::crc32c(payload) == self.checksum {
             true => Ok(()),

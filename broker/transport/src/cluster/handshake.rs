@@ -1,4 +1,5 @@
-//! How a link begins: both sides prove that they know the secret, and agree on cluster, nodes and purpose.
+//! The link handshake: both sides prove that they have the secret, and agree on cluster, node ids and
+//! purpose.
 //!
 //! ```text
 //! hello      dialer → acceptor   64 bytes: magic "KLNK" | version u16 (= 1) | purpose u8 | shard u8 | from i32 | to i32 | cluster id 16 | nonce 32
@@ -6,9 +7,13 @@
 //! proof      dialer → acceptor   32 bytes: HMAC-SHA256(secret, "link dialer" | hello | challenge)
 //! welcome    acceptor → dialer   33 bytes: verdict u8 | HMAC-SHA256(secret, "link acceptor" | hello | challenge | verdict)
 //! ```
-//! On an encrypted link both proofs also cover the acceptor's key, after hello and challenge ([`super::cipher`]). Integers are big-endian; a cluster id that is not known yet is nil; the longest payload is what the acceptor takes in one frame, 0 from one that does not tell. The dialer proves itself first: a stranger who dials in learns a node's number
-//! and cluster and nothing that depends on the secret. Both proofs cover both nonces, so neither can be used again, and name their role, so
-//! neither can be sent back to its author. They also cover [`TlsSupport`], by which a dialer detects a forced downgrade.
+//! Integers are big-endian. An unknown cluster id is nil. The longest payload is the acceptor's frame limit,
+//! or 0 if it is not advertised. On an encrypted link, both proofs also cover the acceptor's key, after hello
+//! and challenge ([`super::cipher`]).
+//!
+//! The dialer authenticates first, so an unauthenticated peer learns the node id and cluster id, but nothing
+//! derived from the secret. Both proofs cover both nonces, which prevents replay, and the sender's role,
+//! which prevents reflection. They also cover [`TlsSupport`], so the dialer detects a forced downgrade.
 
 use coord::types::BrokerId;
 use uuid::Uuid;
@@ -19,11 +24,11 @@ use super::secret::{PROOF_BYTES, Secret};
 
 const MAGIC: [u8; 4] = *b"KLNK";
 const VERSION: u16 = 1;
-/// Length of hello and of challenge.
+/// The size of the hello and challenge messages.
 pub const OPENING_BYTES: usize = 64;
-/// Length of welcome.
 pub const WELCOME_BYTES: usize = 1 + PROOF_BYTES;
-/// The addressee of a dialer that only asks for the acceptor's id. The verdict refuses the link, and proves the id.
+/// The target id of a dialer that only wants to learn the acceptor's id. The verdict rejects the link, but
+/// authenticates the id.
 pub const ANY_NODE: BrokerId = BrokerId(-1);
 const NONCE_BYTES: usize = 32;
 const DIALER: &str = "link dialer";
@@ -32,40 +37,33 @@ const ACCEPTOR: &str = "link acceptor";
 const VERDICTS: [Verdict; 4] =
     [Verdict::Welcome, Verdict::OtherCluster, Verdict::OtherNode, Verdict::NotServed];
 
-/// Random bytes that are used once.
 pub fn nonce() -> [u8; NONCE_BYTES] {
     let mut nonce = [0; NONCE_BYTES];
-    // Each id has 122 random bits of the system's generator.
+    // Each UUID has 122 bits from the system's random number generator.
     for part in nonce.chunks_exact_mut(16) {
         part.copy_from_slice(Uuid::new_v4().as_bytes());
     }
     nonce
 }
 
-/// The dialer's first words.
+/// The dialer's first message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// What the link is for.
     pub purpose: Purpose,
-    /// Who dials.
     pub from: BrokerId,
-    /// Who is meant.
     pub to: BrokerId,
-    /// The shard that dials, modulo 256; 0 says a dialer that does not tell.
+    /// The dialing shard, modulo 256. 0 if the dialer does not report it.
     pub shard: u8,
-    /// The dialer's cluster; nil if it does not know it yet.
+    /// The dialer's cluster id, or nil if not yet known.
     pub cluster_id: Uuid,
-    /// The dialer's nonce.
     pub nonce: [u8; NONCE_BYTES],
 }
 
 impl Hello {
-    /// The message's bytes.
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
         opening([self.purpose.wire(), self.shard], self.from, self.to.0, self.cluster_id, &self.nonce)
     }
 
-    /// The message of these bytes.
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Hello, LinkError> {
         let ([purpose, shard], from, to, cluster_id, nonce) = parse_opening(bytes)?;
         let purpose = Purpose::from_wire(purpose)
@@ -74,14 +72,13 @@ impl Hello {
     }
 }
 
-/// Whether the acceptor takes encrypted links.
+/// Whether the acceptor supports encrypted links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsSupport {
-    /// It is of a release that does not say.
+    /// The acceptor runs a release that predates this field.
     Unstated = 0,
-    /// It does.
     Enabled = 1,
-    /// It has `cluster_tls = "off"`.
+    /// The acceptor has `cluster_tls = "off"`.
     Disabled = 2,
 }
 
@@ -96,25 +93,21 @@ impl TlsSupport {
     }
 }
 
-/// The acceptor's first words.
+/// The acceptor's first message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Challenge {
-    /// Who accepts.
     pub from: BrokerId,
-    /// Whether it takes encrypted links.
     pub tls: TlsSupport,
-    /// The newest format version that it supports; 0 from releases that only support version 1.
+    /// The newest format version that the acceptor supports; 0 from releases that only support version 1.
     pub format_version: u8,
-    /// The longest payload that the acceptor takes in one frame. Bytes; 0 if it does not tell.
+    /// The acceptor's frame limit, or 0 if it is not advertised.
     pub payload_bytes_max: u32,
-    /// The acceptor's cluster; nil if it does not know it yet.
+    /// The acceptor's cluster id, or nil if not yet known.
     pub cluster_id: Uuid,
-    /// The acceptor's nonce.
     pub nonce: [u8; NONCE_BYTES],
 }
 
 impl Challenge {
-    /// The message's bytes.
     pub fn encode(&self) -> [u8; OPENING_BYTES] {
         opening(
             [self.tls as u8, self.format_version],
@@ -125,7 +118,6 @@ impl Challenge {
         )
     }
 
-    /// The message of these bytes.
     pub fn decode(bytes: &[u8; OPENING_BYTES]) -> Result<Challenge, LinkError> {
         let ([tls, format_version], from, payload_bytes_max, cluster_id, nonce) = parse_opening(bytes)?;
         let tls = TlsSupport::from_wire(tls);
@@ -177,30 +169,28 @@ fn parse_opening(bytes: &[u8; OPENING_BYTES]) -> Result<Opening, LinkError> {
     ))
 }
 
-/// Both first messages, as they were sent: what the proofs are about.
+/// The handshake data that the proofs cover, exactly as it was sent.
 #[derive(Debug, Clone)]
 pub struct Transcript {
-    /// See [`Hello`].
     pub hello: [u8; OPENING_BYTES],
-    /// See [`Challenge`].
     pub challenge: [u8; OPENING_BYTES],
-    /// The acceptor's key, if the link is encrypted; else nothing.
+    /// The acceptor's public key. Empty without encryption.
     pub key: Vec<u8>,
 }
 
 impl Transcript {
-    /// What the dialer sends.
+    /// Computes the dialer's proof.
     pub fn proof(&self, secret: &Secret) -> [u8; PROOF_BYTES] {
         secret.proof(DIALER, &[&self.hello, &self.challenge, &self.key])
     }
 
-    /// Checks what the dialer has sent.
+    /// Verifies the dialer's proof.
     pub fn check_proof(&self, secret: &Secret, proof: &[u8; PROOF_BYTES]) -> Result<(), LinkError> {
         let is_proof = secret.is_proof(DIALER, &[&self.hello, &self.challenge, &self.key], proof);
         if is_proof { Ok(()) } else { Err(LinkError::NotProved) }
     }
 
-    /// What the acceptor sends.
+    /// Encodes the welcome message: the verdict and the acceptor's proof.
     pub fn welcome(&self, secret: &Secret, verdict: Verdict) -> [u8; WELCOME_BYTES] {
         let number = VERDICTS.iter().position(|known| *known == verdict).expect("all are listed") as u8;
         let mut welcome = [number; WELCOME_BYTES];
@@ -209,7 +199,7 @@ impl Transcript {
         welcome
     }
 
-    /// Checks what the acceptor has sent, and returns what it thinks.
+    /// Verifies the acceptor's proof, and returns its verdict.
     pub fn check_welcome(
         &self,
         secret: &Secret,
@@ -224,7 +214,7 @@ impl Transcript {
     }
 }
 
-/// Whether two ids can be of one cluster: who does not know its own yet belongs to any.
+/// Whether two cluster ids are compatible. A nil id matches any cluster.
 pub fn same_cluster(one: Uuid, other: Uuid) -> bool {
     one.is_nil() || other.is_nil() || one == other
 }

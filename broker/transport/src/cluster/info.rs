@@ -9,28 +9,27 @@ use super::cipher::LinkKeys;
 use super::downgrade::TlsPeers;
 use super::secret::Secret;
 
-/// What is the same on all shards of a node that belongs to a cluster.
+/// The link settings and state that all shards of a clustered node share.
 #[derive(Debug, Clone)]
 pub struct ClusterInfo {
-    /// This node.
     pub me: BrokerId,
-    /// By it the nodes know each other.
+    /// Authenticates the nodes to each other.
     pub secret: Secret,
-    /// Which links are encrypted.
+    /// The `cluster_tls` setting.
     pub tls: ClusterTls,
-    /// By what; none if no link is.
+    /// `None` if TLS is off.
     pub keys: Option<LinkKeys>,
     /// The nodes that are known to support encryption.
     pub tls_peers: TlsPeers,
     /// The first authenticated member of a cluster that has dialed this node.
     pub first_caller: std::sync::Arc<std::sync::OnceLock<BrokerId>>,
-    /// Where the internal listener is, with the actual port.
+    /// The bound address of the internal listener, with the actual port.
     pub address: SocketAddr,
-    /// Where others reach it.
+    /// The address that other nodes dial.
     pub advertised: HostPort,
 }
 
-/// Where the internal listener has to be; none on a node by itself.
+/// The configured address of the internal listener, or `None` on a standalone node.
 pub fn listen_address(config: &Config) -> Option<&HostPort> {
     if !config.is_clustered() {
         return None;
@@ -38,11 +37,12 @@ pub fn listen_address(config: &Config) -> Option<&HostPort> {
     config.cluster_listen.as_ref().or_else(|| config.voter_address())
 }
 
-/// Reads the secret, and works out what others are told.
+/// Reads the secret, generates the TLS key and determines the advertised address.
 pub fn info(config: &Config, address: SocketAddr) -> Result<ClusterInfo, String> {
     let secret = match &config.cluster_secret_file {
         Some(file) => Secret::read("cluster_secret_file", file)?,
-        // The configuration allows this only with `cluster_authentication = "none"`. A node with a real secret rejects such a peer.
+        // The configuration allows this only with `cluster_authentication = "none"`. A node with a real
+        // secret rejects such a peer.
         None => Secret::new(b"unauthenticated cluster").expect("long enough"),
     };
     let listened = config.cluster_listen.as_ref();

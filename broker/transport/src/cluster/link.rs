@@ -1,4 +1,4 @@
-//! An open link: frames out, frames in, both at the same time.
+//! An open link, which sends and receives frames concurrently.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,51 +19,54 @@ use super::purpose::Purpose;
 use crate::net::send::Outgoing;
 use crate::net::socket;
 
-/// Frames up to this size are received into a buffer that they share: a batch of 64 KiB, which is what busy producers send, and its head fit.
+/// The size of the receive buffer that small frames share. It fits a 64 KiB batch, as busy producers send,
+/// with its header.
 const RECEIVE_BYTES: usize = 96 << 10;
-/// A frame from this size on that has come alone gets the buffer. Smaller ones are copied out, so that they do not keep it.
+/// A frame of at least this size takes over the buffer if it is the only one in it. Smaller frames are
+/// copied, so that they do not pin the buffer.
 const KEEPS_BUFFER_FROM: usize = RECEIVE_BYTES / 3;
-/// A larger frame's buffer begins with this and doubles. Replication's frames take no further partition from 1 MiB on.
+/// The initial capacity for a large frame, which then doubles. Replication stops adding partitions to a frame
+/// at 1 MiB.
 const FIRST_STEP_BYTES: usize = 1 << 20;
 
-/// A link to another node that has proved itself.
+/// An authenticated link to another node.
 ///
-/// Any number of tasks may send; one at a time may receive. Futures of both may be dropped: what has begun goes on with the next call.
+/// Any number of tasks may send, but only one at a time may receive. Both futures may be dropped: the next
+/// call continues a partial frame.
 pub struct Link {
-    /// Who is at the other end.
     peer: BrokerId,
     purpose: Purpose,
     limits: Limits,
     stream: RefCell<TcpStream>,
-    /// The session, if the link is encrypted.
+    /// `None` without encryption.
     sealed: Option<RefCell<Sealed>>,
-    /// What of `outgoing` is sealed and has yet to go, and how long it was before.
+    /// Ciphertext that has not been sent yet, and the size of its plaintext.
     sealed_outgoing: RefCell<Outgoing>,
     sealed_bytes: Cell<usize>,
     is_closed: Cell<bool>,
-    /// Held by whoever hands bytes to the socket.
+    /// Held by the task that writes to the socket.
     sending: Mutex<()>,
     outgoing: RefCell<Outgoing>,
-    /// Bytes that were ever queued.
+    /// The total number of bytes ever queued.
     queued: Cell<u64>,
     incoming: RefCell<Incoming>,
     budget: Budget,
 }
 
-/// What has been received and not been handed out.
+/// Received data that has not been returned as frames yet.
 #[derive(Default)]
 struct Incoming {
-    /// Bytes from the start of a header on.
+    /// Always starts at a frame header.
     received: Vec<u8>,
     large: Option<Large>,
 }
 
-/// A frame with a buffer of its own.
+/// A frame that is too large for the shared buffer.
 struct Large {
     announced: Announced,
     payload: Vec<u8>,
-    /// The peer decides how much it is, so it counts as memory in use. It is noted and not waited for: requests hold their memory until followers have
-    /// answered, and the answers come this way.
+    /// The peer controls the size, so the buffer is charged to the budget. Waiting for the budget could
+    /// deadlock: requests hold their memory until followers respond, and the responses arrive over links.
     charge: Charge,
 }
 
@@ -93,41 +96,40 @@ impl Link {
         }
     }
 
-    /// The node at the other end.
     pub fn peer(&self) -> BrokerId {
         self.peer
     }
 
-    /// What the link is for.
     pub fn purpose(&self) -> Purpose {
         self.purpose
     }
 
-    /// The longest payloads that its ends take.
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    /// Bytes that were given to [`Link::send`] and not to the kernel yet.
+    /// Bytes passed to [`Link::send`] but not yet written to the socket.
     pub fn queued_bytes(&self) -> u64 {
         (self.outgoing.borrow().bytes() + self.sealed_bytes.get()) as u64
     }
 
-    /// Ends the link: whatever waits on it fails, on both sides.
+    /// Closes the link. Pending operations fail on both sides.
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
             socket::end_connection(&*self.stream.borrow());
         }
     }
 
-    /// Whether it is over on this side.
+    /// Whether the link has been closed on this side.
     pub fn is_closed(&self) -> bool {
         self.is_closed.get()
     }
 
-    /// Sends one frame that consists of these segments, without copying them. Frames leave in the order in which this was first polled; it returns when the
-    /// kernel has taken the frame, so who awaits it has never more than one frame queued. A frame that the other side does not take is refused
-    /// ([`LinkError::TooLarge`]), and the link stays as it is.
+    /// Sends the segments as one frame, without copying them.
+    ///
+    /// Frames are sent in the order in which their futures were first polled. The future completes when the
+    /// kernel has accepted the frame, so a caller that awaits it has at most one frame queued. A frame above
+    /// the peer's limit fails with [`LinkError::TooLarge`] and leaves the link open.
     pub async fn send(&self, payload: Vec<Bytes>) -> Result<(), LinkError> {
         let length: usize = payload.iter().map(Bytes::len).sum();
         if length > self.limits.there {
@@ -200,7 +202,8 @@ impl Link {
         }
     }
 
-    /// Takes what is opened, or receives more.
+    /// Moves plaintext into the frame buffer, first receiving and decrypting more if there is none. Returns 0
+    /// at EOF.
     async fn receive_sealed(&self, sealed: &RefCell<Sealed>) -> Result<usize, LinkError> {
         loop {
             {
@@ -239,7 +242,7 @@ impl Link {
 }
 
 impl Incoming {
-    /// The next whole payload, if it is there.
+    /// Returns the next payload, if it is complete.
     fn take(&mut self, limit: usize, budget: &Budget) -> Result<Option<Bytes>, LinkError> {
         if self.large.is_none() {
             let Some(header) = self.received.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
@@ -258,7 +261,7 @@ impl Incoming {
             if whole <= RECEIVE_BYTES {
                 return Ok(None);
             }
-            // Most are whole with the first step.
+            // Most large frames fit in the initial capacity.
             let mut payload = Vec::with_capacity(announced.length.min(FIRST_STEP_BYTES));
             payload.extend_from_slice(&self.received[HEADER_BYTES..]);
             self.received.clear();
@@ -272,7 +275,7 @@ impl Incoming {
         Ok(Some(charged(payload, charge)))
     }
 
-    /// Where the next bytes go, with spare capacity, and how many they may be.
+    /// Returns the buffer to receive into, with spare capacity, and the maximum number of bytes to receive.
     fn room(&mut self) -> (&mut Vec<u8>, usize) {
         let Some(Large { announced, payload, .. }) = &mut self.large else {
             let wanted = RECEIVE_BYTES - self.received.len();
@@ -294,10 +297,10 @@ impl Incoming {
     }
 }
 
-/// So long the other machine may leave what was sent unacknowledged.
+/// How long sent data may remain unacknowledged before the kernel aborts the connection.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 
-/// What every link's socket gets: no waiting for more to send, and an end when nothing that was sent is acknowledged any more.
+/// Sets `TCP_NODELAY`, keepalive and `TCP_USER_TIMEOUT` on a link's socket.
 pub(super) fn set_up(stream: &TcpStream) -> Result<(), LinkError> {
     socket::set_up(stream)?;
     socket::give_up_after(stream, UNACKNOWLEDGED)?;

@@ -1,21 +1,24 @@
-//! Links between the nodes of a cluster: TCP between two processes that have proved to each other that they know the cluster's secret.
+//! Links between the nodes of a cluster: TCP connections that are mutually authenticated with the cluster
+//! secret.
 //!
-//! - `purpose`, `error`: the kinds of links, and their failures;
-//! - `info`: what all shards of a node share; `state`: what each has of its own;
-//! - `secret`: the secret, and what is proved with it;
-//! - `cipher`: what encrypts a link;
-//! - `handshake`: the messages with which a link begins, byte by byte;
-//! - `frame`: what goes over it afterwards, and its limits;
-//! - `link`: an open link: frames out, frames in;
-//! - `dial`: opens links, and opens them again; `downgrade`: when a link may fall back to clear text;
-//! - `accept`: takes links in, and hands them to whoever serves their [`Purpose`].
+//! - `purpose`, `error`: the kinds of links, and their errors;
+//! - `info`: per-node state; `state`: per-shard state;
+//! - `secret`: the cluster secret and HMAC proofs;
+//! - `cipher`: link encryption;
+//! - `handshake`: the handshake's wire format;
+//! - `frame`: the frame format and size limits;
+//! - `link`: sends and receives frames on an open link;
+//! - `dial`: opens links, with backoff; `downgrade`: when a link may fall back to plaintext;
+//! - `accept`: accepts links and passes them to the handler for their [`Purpose`].
 //!
-//! Whoever wants to talk dials: [`Cluster::dial`] gives a [`Link`] to a node. Whoever wants to listen registers with
-//! [`Cluster::serve`]; a link arrives on the shard that the kernel has given it to, so the same handler has to be registered on every shard that
-//! shall take links. Links for replication go on from there to the shard that most likely owns what they bring ([`Cluster::share`]). A link is one
-//! ordered stream in both directions; it says when it is broken, and is never repaired: what was under way on it is for its user to repeat.
+//! [`Cluster::dial`] opens a [`Link`] to a node, and [`Cluster::serve`] registers a handler for incoming
+//! links. The kernel chooses the accepting shard, so the handler must be registered on every listening shard.
+//! Replication links then move to the shard that most likely owns their partitions
+//! ([`Cluster::enable_handover`]). A link is an ordered, bidirectional stream. It reports failure and never
+//! reconnects, so its user must retry messages that were in flight.
 //!
-//! The secret keeps strangers and mistakes out. What is sent between machines is encrypted unless `cluster_tls` says otherwise.
+//! The secret keeps out unauthenticated peers and misconfigured nodes. Traffic between machines is encrypted
+//! unless `cluster_tls` disables that.
 
 mod accept;
 pub(crate) mod cipher;

@@ -1,26 +1,27 @@
 //! The kinds of links.
 
-/// What a link is for. Its two ends agree on it in the beginning.
+/// The kind of traffic on a link, agreed in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// Messages of the metadata quorum, from the dialer to the acceptor; each frame is one.
+    /// Metadata quorum messages from the dialer to the acceptor, one per frame.
     Quorum,
-    /// Requests of the dialer to the active controller, and its answers.
+    /// Requests from the dialer to the active controller, and their responses.
     Control,
     /// Batches from a leader's shard to a follower's node, and acknowledgements.
     Replication,
-    /// What coordinators of transactions and leaders of partitions ask of each other, and the answers.
+    /// Requests and responses between transaction coordinators and partition leaders.
     Transactions,
-    /// What operators ask of a node through the console of another one, and the answers. Nodes of version 1 do not take such links.
+    /// Console requests that are forwarded to another node, and their responses. Version 1 nodes do not
+    /// accept these links.
     Console,
-    /// ZooKeeper's clients of the dialer, for the node that has the tree. Nodes of version 1 do not take such links.
+    /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Version 1 nodes
+    /// do not accept these links.
     Znodes,
-    /// Records that a damaged replica asks of another one. Used from format version 2 on.
+    /// Records that a damaged replica requests from another replica. Used since format version 2.
     Repair,
 }
 
 impl Purpose {
-    /// All of them.
     pub const ALL: [Purpose; 7] = [
         Purpose::Quorum,
         Purpose::Control,

@@ -1,4 +1,4 @@
-//! The cluster's secret, and proofs of knowing it.
+//! The cluster secret, and HMAC proofs of possession.
 
 use std::fmt;
 use std::path::Path;
@@ -8,10 +8,9 @@ use protocol::crypto::{constant_time_eq, hmac_sha256};
 /// A shorter secret could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Length of a proof.
 pub const PROOF_BYTES: usize = 32;
 
-/// What all nodes of a cluster know and nobody else.
+/// A shared secret, such as the one that authenticates the nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
@@ -22,13 +21,13 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// The secret of these bytes; white space at the end does not count, because editors add it.
+    /// Ignores trailing whitespace, which editors add. Returns `None` if the secret is too short.
     pub fn new(bytes: &[u8]) -> Option<Secret> {
         let bytes = bytes.trim_ascii_end();
         (bytes.len() >= SECRET_BYTES_MIN).then(|| Secret(bytes.to_vec()))
     }
 
-    /// Reads it from a file; the error says what to do.
+    /// Reads the secret from a file. The error is a message for the operator.
     pub fn read(setting: &str, file: &Path) -> Result<Secret, String> {
         let bytes = std::fs::read(file)
             .map_err(|error| format!("cannot read {setting} {}: {error}", file.display()))?;
@@ -40,20 +39,19 @@ impl Secret {
         })
     }
 
-    /// Whether somebody else knows it; takes the same time for all wrong ones.
+    /// Compares the secret with `other` in constant time.
     pub fn is_same(&self, other: &[u8]) -> bool {
         const ROLE: &str = "comparison";
         Secret::new(other).is_some_and(|other| self.is_proof(ROLE, &[], &other.proof(ROLE, &[])))
     }
 
-    /// Proves knowledge of the secret in the role `role`, for the messages `said`. Nobody who does not know it can make one, and a proof is good for
-    /// these messages and this role only.
+    /// Computes an HMAC that proves possession of the secret, and is valid only for `role` and `messages`.
     pub fn proof(&self, role: &str, said: &[&[u8]]) -> [u8; PROOF_BYTES] {
-        // The roles differ in length and the messages have fixed ones, so no two inputs read the same.
+        // The concatenation is unambiguous: roles differ in length, and messages have fixed lengths.
         hmac_sha256(&self.0, &[&[role.as_bytes()], said].concat())
     }
 
-    /// Whether `proof` is what [`Secret::proof`] gives; takes the same time for all wrong ones.
+    /// Checks `proof` against [`Secret::proof`] in constant time.
     pub fn is_proof(&self, role: &str, said: &[&[u8]], proof: &[u8]) -> bool {
         constant_time_eq(&self.proof(role, said), proof)
     }

@@ -18,13 +18,13 @@ use super::info::ClusterInfo;
 use super::link::Link;
 use super::purpose::Purpose;
 
-/// Who dials does not say what it takes.
+/// Dialers do not advertise a frame limit.
 pub(super) const NOT_SAID: u32 = 0;
 
-/// Takes a link that another node has opened.
+/// The callback for an accepted link.
 pub type Handler = dyn Fn(Rc<Link>);
 
-/// A link that has been taken in, on its way to the shard that serves it.
+/// An accepted link in transit to the shard that will serve it.
 pub struct MovedLink {
     pub(super) socket: OwnedFd,
     pub(super) sealed: Option<Sealed>,
@@ -35,7 +35,7 @@ pub struct MovedLink {
 /// Gives a link to another shard, which calls [`Cluster::adopt`].
 pub type HandOver = dyn Fn(ShardId, MovedLink);
 
-/// The shards of this node.
+/// Moves accepted links to other shards of this node.
 pub(super) struct Neighbours {
     pub(super) shards: usize,
     pub(super) hand_over: Box<HandOver>,
@@ -43,9 +43,8 @@ pub(super) struct Neighbours {
 
 /// One shard's side of the cluster's links.
 pub struct Cluster {
-    /// None on a node by itself.
+    /// `None` on a standalone node.
     pub(super) info: Option<ClusterInfo>,
-    /// The shard.
     pub(super) home: ShardId,
     /// `socket.request.max.bytes`
     pub(super) request_bytes_max: usize,
@@ -54,7 +53,7 @@ pub struct Cluster {
     pub(super) handlers: RefCell<[Option<Rc<Handler>>; Purpose::ALL.len()]>,
     pub(super) neighbours: RefCell<Option<Neighbours>>,
     pub(super) cluster_id: Cell<Uuid>,
-    /// Attempts of others to open a link that are under way.
+    /// The number of incoming handshakes in progress.
     pub(super) attempts: Cell<usize>,
     pub(super) counters: Counters,
 }
@@ -67,7 +66,7 @@ pub(super) struct Counters {
 }
 
 impl Cluster {
-    /// Without links, and without a cluster that it knows.
+    /// Starts with no handlers and an unknown cluster id.
     pub fn new(
         info: Option<ClusterInfo>,
         home: ShardId,
@@ -89,7 +88,7 @@ impl Cluster {
         })
     }
 
-    /// A link on a stream whose other side has proved itself, and has said that it takes payloads of so many bytes.
+    /// Wraps an authenticated stream. `advertised_bytes_max` is the peer's frame limit, or 0.
     pub(super) fn open(
         &self,
         stream: TcpStream,
@@ -102,21 +101,23 @@ impl Cluster {
         Rc::new(Link::new(stream, sealed, peer, purpose, limits, self.budget.clone()))
     }
 
-    /// From now on links of this purpose that arrive on this shard are given to `handler`, which spawns what serves them.
+    /// Registers the handler for links of `purpose` that this shard accepts. The handler spawns the task that
+    /// serves the link.
     pub fn serve(&self, purpose: Purpose, handler: impl Fn(Rc<Link>) + 'static) {
         self.handlers.borrow_mut()[usize::from(purpose.wire()) - 1] = Some(Rc::new(handler));
     }
 
-    /// From now on links for replication that arrive on this shard go to the one that has the dialing shard's number, modulo `shards`: between nodes with as
-    /// many shards a partition has the same owner on both, so nothing of it crosses from core to core.
-    /// Where it does, a follower can need twice the processor time.
+    /// Makes this shard pass replication links to the shard with the dialer's shard id, modulo `shards`.
+    ///
+    /// Between nodes with equal shard counts, a partition usually has the same shard on both, so its data
+    /// does not cross cores. Crossing cores can double a follower's CPU time.
     pub fn share(&self, shards: usize, hand_over: impl Fn(ShardId, MovedLink) + 'static) {
         *self.neighbours.borrow_mut() = Some(Neighbours { shards, hand_over: Box::new(hand_over) });
     }
 
-    /// Serves a link that another shard of this node has taken in.
+    /// Serves a link that another shard of this node has accepted.
     pub fn adopt(&self, moved: MovedLink) {
-        // Not open yet: the dialer tries again.
+        // This shard is still starting, and the dialer will retry.
         let Some(handler) = self.handler(moved.purpose) else { return };
         handler(self.open(TcpStream::adopt(moved.socket), moved.sealed, moved.peer, moved.purpose, NOT_SAID));
     }
@@ -125,12 +126,12 @@ impl Cluster {
         self.handlers.borrow()[usize::from(purpose.wire()) - 1].clone()
     }
 
-    /// The cluster is known from now on: nodes of another one are refused.
+    /// Sets the cluster id. Nodes of other clusters are rejected from then on.
     pub fn know(&self, cluster_id: Uuid) {
         self.cluster_id.set(cluster_id);
     }
 
-    /// The cluster; nil as long as it is not known.
+    /// Nil until the cluster id is known.
     pub fn cluster_id(&self) -> Uuid {
         self.cluster_id.get()
     }

@@ -1,4 +1,4 @@
-//! Links between two ends on one executor, and strangers at the door.
+//! Tests of links between nodes on one executor, and of misbehaving peers.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -29,7 +29,7 @@ mod downgrade;
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 const SECRET: &[u8] = b"the secret of this cluster";
 
-/// One end: a node with an internal listener.
+/// A test node with an internal listener.
 struct Node {
     cluster: Rc<Cluster>,
     address: HostPort,
@@ -37,12 +37,12 @@ struct Node {
 }
 
 impl Node {
-    /// A node that takes links for replication.
+    /// A node that accepts replication links.
     fn new(id: i32, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
         Self::at(id, 0, secret, pulse)
     }
 
-    /// The shard with this number of such a node.
+    /// Like `new`, for the given shard of the node.
     fn at(id: i32, shard: usize, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
         Self::with(id, shard, secret, ClusterTls::Auto, pulse)
     }
@@ -84,7 +84,7 @@ impl Node {
     }
 }
 
-/// Runs `test` on an executor, with somebody who wakes it if glommio loses its way.
+/// Runs `test` on an executor with a liveness guard.
 fn on_executor<F, Fut>(test: F)
 where
     F: FnOnce(Arc<Pulse>) -> Fut + Send + 'static,
@@ -102,7 +102,7 @@ where
     drop(guard);
 }
 
-/// A link between two new nodes, both ends.
+/// Returns both ends of a link between two new nodes.
 async fn linked(pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
     linked_by(ClusterTls::Auto, pulse).await
 }
@@ -113,7 +113,7 @@ async fn linked_by(tls: ClusterTls, pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) 
     (dialed, two.arrival().await)
 }
 
-/// Bytes that differ from place to place.
+/// Test data whose bytes depend on their position.
 fn pattern(length: usize) -> Bytes {
     (0..length).map(|at| (at % 251) as u8).collect::<Vec<u8>>().into()
 }
@@ -135,12 +135,12 @@ fn a_node_that_demands_encryption_takes_no_other_link_and_one_that_does_not_take
         let (off, auto) = (node(1, ClusterTls::Off), node(2, ClusterTls::Auto));
         let required = node(3, ClusterTls::Required);
         assert!(off.dial(&required, 3, Purpose::Replication).await.is_err());
-        assert!(required.dial(&off, 1, Purpose::Replication).await.is_err(), "it does not go without");
+        assert!(required.dial(&off, 1, Purpose::Replication).await.is_err(), "no fallback to plaintext");
         let dialed = required.dial(&auto, 2, Purpose::Replication).await.expect("welcome");
         dialed.send(vec![Bytes::from_static(b"hidden")]).await.expect("sent");
         assert_eq!(auto.arrival().await.recv().await.expect("a frame"), &b"hidden"[..]);
         assert!(off.dial(&auto, 2, Purpose::Replication).await.is_ok());
-        auto.dial(&required, 3, Purpose::Replication).await.expect("it encrypts where that is demanded");
+        auto.dial(&required, 3, Purpose::Replication).await.expect("auto encrypts if the peer requires it");
         let stranger = Node::with(4, 0, b"another secret, as long", ClusterTls::Required, &pulse);
         assert!(matches!(stranger.dial(&auto, 2, Purpose::Replication).await, Err(LinkError::NotProved)));
     });
@@ -173,13 +173,13 @@ fn a_frame_that_one_side_would_refuse_by_its_settings_passes_and_one_that_nobody
     on_executor(|pulse| async move {
         let (dialed, accepted) = linked(&pulse).await;
         assert!(dialed.limits().is_said && dialed.limits().there == PAYLOAD_BYTES_MAX);
-        // More than the acceptor's socket.request.max.bytes has room for.
+        // Larger than the limit derived from the acceptor's socket.request.max.bytes.
         let large = pattern(2 * REQUEST_BYTES_MAX + 1);
         let sent = (dialed.clone(), large.clone());
         runtime::spawn(async move { sent.0.send(vec![sent.1]).await.expect("sent") });
         assert_eq!(accepted.recv().await.expect("a frame"), large);
 
-        // Who dials does not say what it takes, so its settings count; this costs the frame, not the link.
+        // The dialer advertises no limit, so the settings apply. Only the frame fails, not the link.
         let refused = accepted.send(vec![large]).await;
         assert!(matches!(refused, Err(LinkError::TooLarge { .. })), "{refused:?}");
         accepted.send(vec![Bytes::from_static(b"next")]).await.expect("sent");
@@ -187,9 +187,9 @@ fn a_frame_that_one_side_would_refuse_by_its_settings_passes_and_one_that_nobody
     });
 }
 
-/// Takes one link in as a node does that does not say what it takes, and reads until the other side ends it.
+/// Accepts one link like an older node that advertises no limit, and reads until EOF.
 fn silent_acceptor(listener: TcpListener) -> Vec<u8> {
-    let (mut stream, _) = listener.accept().expect("somebody dials");
+    let (mut stream, _) = listener.accept().expect("a connection");
     let mut hello = [0; OPENING_BYTES];
     stream.read_exact(&mut hello).expect("a hello");
     let challenge = Challenge {
@@ -236,7 +236,7 @@ fn a_node_of_an_older_version_is_sent_no_larger_frames_than_it_takes() {
 fn a_link_for_replication_goes_on_to_the_shard_that_has_the_dialing_ones_number() {
     on_executor(|pulse| async move {
         let (one, two) = (Node::at(1, 1, SECRET, &pulse), Node::at(2, 0, SECRET, &pulse));
-        // The other shard of the second node, which no link reaches by itself.
+        // Shard 1 of node 2, which is never dialed directly.
         let second = Node::at(2, 1, SECRET, &pulse);
         let (handed, there) = (Rc::new(Cell::new(None)), Rc::clone(&second.cluster));
         let seen = Rc::clone(&handed);
@@ -252,7 +252,7 @@ fn a_link_for_replication_goes_on_to_the_shard_that_has_the_dialing_ones_number(
         assert_eq!(accepted.recv().await.expect("a frame"), &b"there"[..]);
         assert_eq!(dialed.recv().await.expect("a frame"), &b"and back"[..]);
 
-        // One that has arrived where it belongs stays there.
+        // A link that is accepted on the right shard stays there.
         let near = Node::at(3, 2, SECRET, &pulse);
         near.dial(&two, 2, Purpose::Replication).await.expect("welcome");
         assert_eq!(two.arrival().await.peer(), BrokerId(3));
@@ -304,7 +304,7 @@ fn nodes_of_other_clusters_wrong_nodes_and_purposes_that_nobody_serves_are_refus
         assert_eq!(verdict(one.dial(&two, 2, Purpose::Quorum).await), Verdict::NotServed);
         assert_eq!(verdict(one.dial(&one, 1, Purpose::Replication).await), Verdict::OtherNode);
         one.cluster.know(Uuid::from_u128(1));
-        assert!(one.dial(&two, 2, Purpose::Replication).await.is_ok(), "who is new belongs to any cluster");
+        assert!(one.dial(&two, 2, Purpose::Replication).await.is_ok(), "a nil cluster id matches any");
         two.cluster.know(Uuid::from_u128(2));
         assert_eq!(verdict(one.dial(&two, 2, Purpose::Replication).await), Verdict::OtherCluster);
     });
@@ -332,7 +332,7 @@ fn hello_to_node_1() -> [u8; OPENING_BYTES] {
     Hello { purpose: Purpose::Replication, from, to, shard: 0, cluster_id: Uuid::nil(), nonce }.encode()
 }
 
-/// What a peer that has proved itself may still do wrong.
+/// Authenticates as a dialer, and then sends raw `bytes`.
 fn after_handshake(address: SocketAddr, bytes: &[u8]) {
     let mut stream = StdStream::connect(address).expect("connected");
     let hello = hello_to_node_1();
@@ -343,7 +343,7 @@ fn after_handshake(address: SocketAddr, bytes: &[u8]) {
     let transcript = Transcript { hello, challenge, key: Vec::new() };
     stream.write_all(&transcript.proof(&Secret::new(SECRET).expect("long enough"))).expect("sent");
     stream.write_all(bytes).expect("sent");
-    // The other side ends it.
+    // Wait for the node to close the connection.
     let mut rest = Vec::new();
     let _ = stream.read_to_end(&mut rest);
 }

@@ -1,4 +1,5 @@
-//! One listening socket per shard, all on the same address (SO_REUSEPORT): the kernel spreads connections over the shards.
+//! One listening socket per shard, all on the same address (SO_REUSEPORT): the kernel spreads connections
+//! over the shards.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener, ToSocketAddrs};
@@ -14,11 +15,12 @@ use super::socket;
 
 const LOGGER: &str = "broker::net::listener";
 
-/// How long to wait when there is no file descriptor left for a new connection, not even to close it.
+/// The delay before `accept` is retried when no descriptor is left, not even for closing the new connection.
 const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
 
-/// The kernel closes the sockets of a killed process's io_uring some time after the process is gone: mostly within 10 ms, on a busy machine
-/// once after more than 2 s. Who restarts a broker at once finds its port in use for that long.
+/// How long to retry binding a port that is in use. The kernel closes the sockets of a killed process's
+/// io_uring asynchronously: usually within 10 ms, but sometimes after more than 2 s on a busy machine. A
+/// broker that restarts immediately finds its port in use until then.
 const PORT_PATIENCE: Duration = Duration::from_secs(10);
 const PORT_NOTICE: Duration = Duration::from_millis(500);
 const PORT_PAUSE: Duration = Duration::from_millis(5);
@@ -27,17 +29,17 @@ const TURN_PATIENCE: Duration = Duration::from_secs(2);
 /// Sockets bound to one address, one per shard, that do not listen yet.
 #[derive(Debug)]
 pub struct Listeners {
-    /// The address, with the port that the kernel chose if 0 was asked for.
+    /// The bound address, with the port that the kernel chose if port 0 was requested.
     pub address: SocketAddr,
     sockets: Vec<Socket>,
     held: HeldPort,
 }
 
-/// Keeps other processes away from a port for as long as it lives, whether or not anybody listens there.
+/// Keeps other processes from binding a port until it is dropped, even while no shard listens.
 #[derive(Debug)]
-pub struct HeldPort(#[expect(dead_code, reason = "it is there to be open")] Socket);
+pub struct HeldPort(#[expect(dead_code, reason = "held only to keep the socket open")] Socket);
 
-/// Binds one socket per shard. A port that another process uses is refused, also if that process would share it.
+/// Binds one socket per shard. Fails if another process uses the port, even with SO_REUSEPORT.
 pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
@@ -46,7 +48,7 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
             || broker_log::info!(address = %candidate, "address in use; waiting for it to become free");
         match patiently(PORT_PATIENCE, refused, || bind_all(candidate, shards)) {
             Ok(listeners) => return Ok(listeners),
-            // Who comes to this name may come to the address that somebody else has.
+            // Do not try other addresses: clients that resolve this name could reach the other process.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             Err(error) => last_error = error,
         }
@@ -54,7 +56,7 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     Err(last_error)
 }
 
-/// As [`bind`], for an address that can be done without: one that is in use is not waited for.
+/// Like [`bind`], but does not wait for a port that is in use. For optional listeners.
 pub fn bind_at_once(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
@@ -67,7 +69,8 @@ pub fn bind_at_once(address: &HostPort, shards: usize) -> io::Result<Listeners> 
     Err(last_error)
 }
 
-/// Repeats what finds its address in use, for a while; tells once if that takes noticeably long.
+/// Retries `attempt` on `AddrInUse` until `timeout`. Calls `on_slow` once if that takes longer than
+/// `BIND_LOG_DELAY`.
 fn patiently<T>(
     patience: Duration,
     tell: impl FnOnce(),
@@ -88,14 +91,16 @@ fn patiently<T>(
     }
 }
 
-/// The shards' sockets share the port (SO_REUSEPORT), which the kernel allows all processes of the same user. So others are looked for and kept away by
-/// sockets that share in one way only:
+/// Binds the shards' sockets and ensures that no other process shares the port.
 ///
-/// - one with SO_REUSEADDR alone cannot be bound where anybody listens, nor where somebody holds the port. Connections of a former process that the kernel
-///   has not forgotten yet (TIME_WAIT) are no hindrance to it;
-/// - one with SO_REUSEPORT alone holds the port: it is a hindrance to the former kind, from the start on and not only when the shards listen.
+/// The shards use SO_REUSEPORT, which would admit any process of the same user. Two extra sockets detect and
+/// exclude such processes:
 ///
-/// Between the two steps there must be nobody else, for which a turn is taken.
+/// - A probe with only SO_REUSEADDR fails to bind if the port has a listener or a reservation, but ignores
+///   the TIME_WAIT connections of an earlier process.
+/// - A reservation with only SO_REUSEPORT makes other brokers' probes fail, even before the shards listen.
+///
+/// `BindLock` keeps other brokers from binding between the two steps.
 fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
     let _turn = Turn::take();
     let exclusive = new_socket(address)?;
@@ -106,7 +111,8 @@ fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
     let holding = new_socket(address)?;
     holding.set_reuse_port(true)?;
     if holding.bind(&SockAddr::from(address)).is_err() {
-        // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT. On an unused port, SO_REUSEADDR would make the kernel skip its checks.
+        // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT. On an unused port,
+        // SO_REUSEADDR would make the kernel skip its checks.
         holding.set_reuse_address(true)?;
         holding.bind(&SockAddr::from(address))?;
         holding.set_reuse_address(false)?;
@@ -124,7 +130,7 @@ fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
 fn new_socket(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
-        // [::] takes IPv4 clients too.
+        // [::] also accepts IPv4 clients.
         socket.set_only_v6(false)?;
     }
     Ok(socket)
@@ -134,16 +140,16 @@ fn actual_address(socket: &Socket) -> io::Result<SocketAddr> {
     socket.local_addr()?.as_socket().ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
 }
 
-/// The right to bind ports, which one broker has at a time: a name that the kernel gives to one process, in the same network namespace as the ports,
-/// and takes back when that ends.
+/// Serializes port binding among brokers. The lock is an abstract Unix socket name, which is scoped to the
+/// same network namespace as the ports and is released when the process exits.
 #[derive(Debug)]
-struct Turn(#[expect(dead_code, reason = "it is there to be open")] Option<UnixDatagram>);
+struct Turn(#[expect(dead_code, reason = "held only to keep the socket open")] Option<UnixDatagram>);
 
 impl Turn {
     const NAME: &str = "kafka-compatible-broker/binds-its-ports";
 
-    /// Waits until no other broker has it, which takes microseconds. One that was stopped in the middle of it is not waited for, and where there are no
-    /// such names it goes without.
+    /// Acquires the lock, which usually takes microseconds. Proceeds without it if its holder is stuck or
+    /// abstract names are unavailable.
     fn take() -> Turn {
         let bind = || UnixDatagram::bind_addr(&UnixAddress::from_abstract_name(Self::NAME)?);
         Turn(patiently(TURN_PATIENCE, || (), bind).ok())
@@ -151,24 +157,23 @@ impl Turn {
 }
 
 impl Listeners {
-    /// The sockets, to be handed to the shards, and what keeps others away from their port.
+    /// Returns the sockets for the shards, and the port's reservation.
     pub fn into_parts(self) -> (Vec<StdListener>, HeldPort) {
         (self.sockets.into_iter().map(StdListener::from).collect(), self.held)
     }
 }
 
-/// Which of the broker's listeners a connection has come to: its place in their list.
+/// The index of a listener in the broker's list of listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListenerId(pub u16);
 
-/// A socket that is listened on.
+/// A handle for stopping a listening socket.
 #[derive(Debug)]
 pub struct Accepting {
     socket: Socket,
 }
 
 impl Accepting {
-    /// A socket that somebody accepts from.
     pub fn new(socket: Socket) -> Self {
         Accepting { socket }
     }
@@ -179,7 +184,7 @@ impl Accepting {
     }
 }
 
-/// The next connection, whatever fails before it comes; none if the socket no longer listens.
+/// Accepts the next connection, retrying after errors. Returns `None` once the socket has stopped listening.
 pub async fn accept(listener: &mut TcpListener) -> Option<(TcpStream, SocketAddr)> {
     loop {
         let error = match listener.accept().await {
@@ -193,7 +198,7 @@ pub async fn accept(listener: &mut TcpListener) -> Option<(TcpStream, SocketAddr
                 broker_log::warn!(%error, "cannot accept connections: the system is out of file descriptors or memory");
                 broker_runtime::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
             }
-            // Such as a client that has gone already.
+            // For example, the client has already disconnected.
             _ => broker_log::debug!(%error, "accept failed"),
         }
     }
@@ -266,20 +271,20 @@ mod tests {
         let is_in_use = |address| bind_all(address, 2).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
         let first = bind_all(loopback(0), 2).expect("a free port");
         let address = first.address;
-        assert!(is_in_use(address), "nobody listens yet");
+        assert!(is_in_use(address), "reserved before listening");
         let (sockets, held) = first.into_parts();
         for socket in &sockets {
             socket2::SockRef::from(socket).listen(16).expect("listening");
             socket.set_nonblocking(true).expect("set");
         }
         assert!(is_in_use(address));
-        // Connections that this side closes first are remembered by the kernel.
+        // Closing this side first leaves the connections in TIME_WAIT.
         let clients: Vec<_> =
             (0..8).map(|_| std::net::TcpStream::connect(address).expect("connected")).collect();
         let accepted = sockets.iter().flat_map(|socket| std::iter::from_fn(|| socket.accept().ok()));
         assert_eq!(accepted.map(drop).count(), clients.len());
         drop((clients, sockets));
-        assert!(is_in_use(address), "its broker finishes what it has");
+        assert!(is_in_use(address), "reserved during shutdown");
         drop(held);
         bind_all(address, 2).expect("free");
     }
@@ -299,7 +304,7 @@ mod tests {
         let first = bind_all(loopback(0), 1).expect("a free port");
         let port = first.address.port();
         for all in [SocketAddr::from(([0; 4], port)), SocketAddr::from(([0u16; 8], port))] {
-            // A system without IPv6 refuses it for that reason.
+            // Without IPv6, the bind fails for that reason instead.
             assert!(bind_all(all, 1).is_err(), "{all}");
         }
         bind_all(SocketAddr::from(([127, 0, 0, 2], port)), 1).expect("another address");

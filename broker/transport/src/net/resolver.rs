@@ -1,8 +1,8 @@
-//! Host name resolution. The system's resolver blocks, for many seconds if a name server is down, so each lookup has a thread of its own: it delays neither
-//! disk work nor other names.
+//! Host name resolution. The system's resolver blocks, for many seconds if a name server is down, so each
+//! lookup has a thread of its own: it delays neither disk work nor other names.
 //!
-//! Concurrent requests for one name share a lookup. Names come from the settings and from the nodes' registrations, never from clients, so there is at most
-//! one thread for each node.
+//! Concurrent requests for one name share a lookup. Names come from the settings and from the nodes'
+//! registrations, never from clients, so there is at most one thread for each node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,7 @@ type Waiters = BTreeMap<(String, u16), Vec<oneshot::Sender<Addresses>>>;
 
 static SYSTEM: Resolver = Resolver::new(|host, port| (host, port).to_socket_addrs().map(Iterator::collect));
 
-/// The addresses of a host. Dropping the future is harmless.
+/// Resolves a host name or IP address. Cancel-safe.
 ///
 /// # Errors
 /// The name cannot be resolved, or no thread can be started.

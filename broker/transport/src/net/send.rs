@@ -1,4 +1,4 @@
-//! Answers on their way to one socket: segments of several answers go out together, in one vectored send where the socket takes it.
+//! The send queue of a connection. Segments of several responses are combined into one vectored send.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,10 +12,10 @@ use futures::AsyncWrite;
 use super::socket;
 use super::zero_copy::{ZeroCopyCounters, ZeroCopySends};
 
-/// The write that waits on a full socket hands over at most so much by copying.
+/// The maximum size of the ordinary write that is used to wait on a full socket.
 const WAITING_WRITE_BYTES: usize = 4096;
 
-/// Room for so many segments is kept by a connection that has nothing to send.
+/// The queue capacity that an idle connection retains.
 const KEPT_SEGMENTS: usize = 4;
 
 /// Segments to be sent, in order.
@@ -26,7 +26,7 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Appends an answer.
+    /// Appends the segments of a response.
     pub fn push(&mut self, segments: impl IntoIterator<Item = Bytes>) {
         let segments = segments.into_iter();
         self.segments.reserve(segments.size_hint().0);
@@ -38,18 +38,18 @@ impl Outgoing {
         }
     }
 
-    /// Bytes that are not yet handed to the kernel.
+    /// Bytes not yet written to the socket.
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The segment that is next.
     pub(super) fn front(&self) -> Option<&Bytes> {
         self.segments.front()
     }
 
-    /// Hands over as much as the socket takes, if it is copied at most `limit` bytes; `Ready` when at least one byte went, `Pending` (and a wake later) when the socket is full.
+    /// Sends as much as the socket accepts, with zero-copy if worthwhile. `limit` applies only to copying
+    /// sends. Returns `Pending` if the socket is full.
     pub fn poll_send(
         &mut self,
         stream: &mut TcpStream,
@@ -65,7 +65,7 @@ impl Outgoing {
         self.poll_sent(sent, stream, cx)
     }
 
-    /// As [`Outgoing::poll_send`]; the kernel copies.
+    /// Like [`SendQueue::poll_send`], but never uses zero-copy.
     pub fn poll_send_copied(
         &mut self,
         stream: &mut TcpStream,
@@ -90,7 +90,7 @@ impl Outgoing {
                 stream.note_sent();
                 sent
             }
-            // The stream's own write waits for the socket without spinning. It may also succeed at once.
+            // `poll_write` registers for writability, which avoids spinning. It may also succeed immediately.
             (None, Some(first)) => {
                 let piece = &first[..first.len().min(WAITING_WRITE_BYTES)];
                 ready!(Pin::new(stream).poll_write(cx, piece))?
@@ -101,11 +101,11 @@ impl Outgoing {
         Poll::Ready(Ok(sent))
     }
 
-    /// Lets go of bytes at the front.
+    /// Removes `sent` bytes from the front.
     pub(super) fn advance(&mut self, mut sent: usize) {
         self.bytes -= sent;
         while sent > 0 {
-            let first = self.segments.front_mut().expect("no more was sent than there is");
+            let first = self.segments.front_mut().expect("no more was sent than was queued");
             let part = sent.min(first.len());
             first.advance(part);
             sent -= part;

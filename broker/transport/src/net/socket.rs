@@ -8,7 +8,7 @@ use broker_runtime::TcpStream;
 use bytes::Bytes;
 use socket2::SockRef;
 
-/// Buffers of one `sendmsg`; Linux takes at most 1,024.
+/// The maximum number of buffers per `sendmsg`. Linux allows 1,024.
 const SEGMENTS_MAX: usize = 256;
 
 fn borrow(socket: &impl AsRawFd) -> BorrowedFd<'_> {
@@ -16,7 +16,7 @@ fn borrow(socket: &impl AsRawFd) -> BorrowedFd<'_> {
     unsafe { BorrowedFd::borrow_raw(socket.as_raw_fd()) }
 }
 
-/// Receives at most `wanted` bytes at the end of the buffer, which has room for them; waits for the first of them.
+/// Appends up to `max_bytes` to `buffer`, which must have spare capacity. Pending until data arrives.
 pub fn poll_receive(
     stream: &mut TcpStream,
     buffer: &mut Vec<u8>,
@@ -33,7 +33,7 @@ pub fn poll_receive(
     })
 }
 
-/// Sends the segments as far as the socket takes them, at most `limit` bytes. `None`: it takes nothing now.
+/// Sends up to `limit` bytes of the segments. Returns `None` if the call would block.
 pub fn send<'a>(
     socket: &impl AsRawFd,
     segments: impl Iterator<Item = &'a Bytes>,
@@ -52,7 +52,7 @@ fn send_with_flags<'a>(
     let (socket, flags) = (SockRef::from(&borrowed), flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
     let Some(first) = segments.next() else { return Ok(Some(0)) };
     if segments.peek().is_none() {
-        // Most answers: they need no list, here or in the kernel.
+        // Most responses are a single segment, which needs no iovec array here or in the kernel.
         return would_block(socket.send_with_flags(&first[..first.len().min(limit)], flags));
     }
     let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
@@ -68,8 +68,8 @@ fn send_with_flags<'a>(
     would_block(socket.send_vectored_with_flags(&slices[..count], flags))
 }
 
-/// Sends like [`send`], but the kernel reads from the segments later: they have to stay as they are until [`next_completion`] has named this send.
-/// The sends of a socket that return `Some` are numbered from 0.
+/// Like [`send`], but the kernel reads the segments later. They must stay unchanged until [`next_completion`]
+/// reports this send. A socket's sends that return `Some` are numbered from 0.
 pub fn send_zero_copy<'a>(
     socket: &impl AsRawFd,
     segments: impl Iterator<Item = &'a Bytes>,
@@ -77,7 +77,7 @@ pub fn send_zero_copy<'a>(
     send_with_flags(socket, segments, usize::MAX, libc::MSG_ZEROCOPY)
 }
 
-/// Asks for permission to use [`send_zero_copy`].
+/// Sets `SO_ZEROCOPY`, which [`send_zero_copy`] requires.
 pub fn allow_zero_copy(socket: &impl AsRawFd) -> io::Result<()> {
     let yes: libc::c_int = 1;
     // SAFETY: the option's value is an int, and lives for the duration of the call.
@@ -93,20 +93,20 @@ pub fn allow_zero_copy(socket: &impl AsRawFd) -> io::Result<()> {
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Zero-copy sends that the kernel has done with.
+/// A range of completed zero-copy sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Completion {
-    /// Number of the first one.
+    /// The sequence number of the first send.
     pub first: u32,
-    /// Number of the last one, included; numbers wrap.
+    /// The sequence number of the last send, inclusive. Sequence numbers wrap.
     pub last: u32,
-    /// At least one of them was copied after all.
+    /// Whether the kernel fell back to copying for any of them.
     pub was_copied: bool,
 }
 
-/// Takes the next word about zero-copy sends from the socket's error queue; `None` if there is none now.
+/// Reads the next zero-copy notification from the socket's error queue, if there is one.
 pub fn next_completion(socket: &impl AsRawFd) -> io::Result<Option<Completion>> {
-    /// Room for the kernel's `sock_extended_err` and the address behind it, aligned as control messages are.
+    /// Fits a `sock_extended_err` and the address after it, with the alignment of control messages.
     const CONTROL_WORDS: usize = 32;
     let mut control = [0u64; CONTROL_WORDS];
     loop {
@@ -114,7 +114,7 @@ pub fn next_completion(socket: &impl AsRawFd) -> io::Result<Option<Completion>> 
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = size_of_val(&control) as _;
-        // SAFETY: `message` names `control` with its size, and no other buffer.
+        // SAFETY: `message` points only to `control`, with the correct size.
         let outcome = unsafe {
             libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_ERRQUEUE | libc::MSG_DONTWAIT)
         };
@@ -142,46 +142,47 @@ pub fn next_completion(socket: &impl AsRawFd) -> io::Result<Option<Completion>> 
             // SAFETY: as for the first header.
             header = unsafe { libc::CMSG_NXTHDR(&message, header) };
         }
-        // Something else, which is of no interest: the next one.
+        // Skip messages that are not zero-copy notifications.
     }
 }
 
-/// `linux/errqueue.h`, like the next one.
+/// Constants from `linux/errqueue.h`.
 const SO_EE_ORIGIN_ZEROCOPY: u8 = 5;
 const SO_EE_CODE_ZEROCOPY_COPIED: u8 = 1;
 
-/// Says that nothing more is sent; what was sent still goes out.
+/// Half-closes the connection. Queued data is still delivered.
 pub fn end_sending(socket: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(socket)).shutdown(std::net::Shutdown::Write);
 }
 
-/// Ends the connection in both directions; what was sent still goes out, and the descriptor stays.
+/// Shuts down both directions. Queued data is still delivered, and the descriptor stays open.
 pub fn end_connection(socket: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(socket)).shutdown(std::net::Shutdown::Both);
 }
 
-/// Breaks the connection off: what was sent and not taken is thrown away. The descriptor stays, for the error queue.
+/// Aborts the connection and discards unsent data. The descriptor stays open, so that its error queue can be
+/// read.
 pub fn break_connection(socket: &impl AsRawFd) {
     // SAFETY: zeroed is a valid sockaddr of the family AF_UNSPEC.
     let mut nobody: libc::sockaddr = unsafe { std::mem::zeroed() };
     nobody.sa_family = libc::AF_UNSPEC as libc::sa_family_t;
-    // SAFETY: the address lives for the duration of the call and has the size given. Connecting to AF_UNSPEC disconnects, see connect(2).
+    // SAFETY: the address lives for the duration of the call and has the size given. Connecting to AF_UNSPEC
+    // disconnects, see connect(2).
     unsafe {
         libc::connect(socket.as_raw_fd(), &nobody, size_of_val(&nobody) as libc::socklen_t);
     }
 }
 
-/// Another descriptor of the same socket.
 pub fn duplicate(socket: &impl AsRawFd) -> io::Result<OwnedFd> {
     borrow(socket).try_clone_to_owned()
 }
 
-/// Makes a listening socket refuse new connections and its accept return.
+/// Makes a listening socket refuse new connections, and fails its pending `accept`.
 pub fn stop_listening(listener: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(listener)).shutdown(std::net::Shutdown::Read);
 }
 
-/// What every client connection gets: no delay that waits for more to send, and probes that find out when the client's machine is gone.
+/// Sets `TCP_NODELAY`, and enables keepalive to detect dead peers.
 pub fn set_up(socket: &impl AsRawFd) -> io::Result<()> {
     let borrowed = borrow(socket);
     let socket = SockRef::from(&borrowed);
@@ -189,12 +190,11 @@ pub fn set_up(socket: &impl AsRawFd) -> io::Result<()> {
     socket.set_keepalive(true)
 }
 
-/// Lets the kernel break the connection when what was sent is not acknowledged for so long.
+/// Sets `TCP_USER_TIMEOUT`: the kernel aborts the connection if sent data stays unacknowledged for `timeout`.
 pub fn give_up_after(socket: &impl AsRawFd, unacknowledged: std::time::Duration) -> io::Result<()> {
     SockRef::from(&borrow(socket)).set_tcp_user_timeout(Some(unacknowledged))
 }
 
-/// The own address of a connected socket.
 pub fn local_address(socket: &impl AsRawFd) -> io::Result<std::net::SocketAddr> {
     let address = SockRef::from(&borrow(socket)).local_addr()?;
     address.as_socket().ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))

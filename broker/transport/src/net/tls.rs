@@ -1,7 +1,9 @@
-//! TLS between a socket and its frames: what comes in is opened before the frame reader sees it, what goes out is sealed before it is sent.
+//! TLS between a socket and its frames. Incoming data is decrypted before framing, and outgoing data is
+//! encrypted before it is sent.
 //!
-//! A session is plain data, so it moves between shards with its connection.
-//! Answers are sealed shortly before they are sent, a part at a time: that takes longer than sending them, and others want their turn.
+//! A session is plain data, so it can move between shards with its connection. Responses are encrypted in
+//! chunks just before they are sent, because encryption takes longer than sending and must not starve other
+//! tasks.
 
 #[cfg(test)]
 mod tests;
@@ -17,20 +19,20 @@ use super::send::Outgoing;
 
 pub use kafka_tls::session::{Broken, Opened, Records, Session, Side, sealed_bytes};
 
-/// So much is sealed ahead of what the socket has taken.
+/// The maximum plaintext that is encrypted ahead of the socket.
 pub const SEAL_BYTES: usize = 64 * 1024;
-/// The same while nobody else wants the core: a send costs the kernel something however short it is.
+/// The same limit while no other task needs the core. Larger chunks amortize the fixed cost of a send.
 pub const SEAL_ALONE_BYTES: usize = 4 * SEAL_BYTES;
 
-/// The session of a client's connection.
+/// The TLS session of a client connection.
 pub type Tls = Session<UnbufferedServerConnection>;
 
-/// A session that begins with the client's next bytes.
+/// Creates a session that expects a ClientHello.
 pub fn server_session(config: Arc<ServerConfig>) -> Result<Box<Tls>, Error> {
     Ok(Box::new(Session::of(UnbufferedServerConnection::new(config)?)))
 }
 
-/// Takes at most [`SEAL_BYTES`] from the front of `outgoing`, and seals them.
+/// Removes up to [`ENCRYPT_CHUNK_BYTES`] from the front of `outgoing`, and encrypts them.
 pub fn seal<S: Side>(session: &mut Session<S>, outgoing: &mut Outgoing) -> Option<Bytes> {
     let mut memory = Vec::new();
     let filled = seal_into(session, outgoing, SEAL_BYTES, &mut memory)?;
@@ -38,7 +40,8 @@ pub fn seal<S: Side>(session: &mut Session<S>, outgoing: &mut Outgoing) -> Optio
     Some(Bytes::from(memory))
 }
 
-/// Takes at most `most` bytes from the front of `outgoing`, and writes their records to the front of `memory`; says how long these are.
+/// Removes up to `max_bytes` from the front of `outgoing`, and writes them as TLS records to the start of
+/// `memory`. Returns the length of the records.
 pub fn seal_into<S: Side>(
     session: &mut Session<S>,
     outgoing: &mut Outgoing,
@@ -50,15 +53,15 @@ pub fn seal_into<S: Side>(
     let mut gathered = Vec::new();
     while left > 0 {
         let length = left.min(RECORD_CONTENT_BYTES);
-        let first = outgoing.front().expect("so many bytes are left");
+        let first = outgoing.front().expect("the queue holds the remaining bytes");
         if first.len() >= length {
             session.encrypt(&first[..length], &mut records)?;
             outgoing.advance(length);
         } else {
-            // Each record costs 22 bytes and a start: small responses share one.
+            // Each record costs 22 bytes and a cipher setup, so small responses share one.
             gathered.clear();
             while gathered.len() < length {
-                let next = outgoing.front().expect("so many bytes are left");
+                let next = outgoing.front().expect("the queue holds the remaining bytes");
                 let part = next.len().min(length - gathered.len());
                 gathered.extend_from_slice(&next[..part]);
                 outgoing.advance(part);

@@ -1,11 +1,12 @@
-//! Sends from which the kernel reads later, without a copy: `MSG_ZEROCOPY`.
+//! Zero-copy sends with `MSG_ZEROCOPY`.
 //!
-//! The kernel numbers the zero-copy sends of a socket and says in the socket's error queue when it has done with them. Until then their
-//! slices are kept here and stay charged to the memory budget. Where the kernel reports that it has copied all the same (the device cannot read from our pages, or the
-//! receiver is on this machine) the pains were for nothing, and the connection goes on with ordinary sends.
+//! The kernel numbers a socket's zero-copy sends, and reports their completion in the socket's error queue.
+//! Until then, their slices are retained here and stay charged to the memory budget. If the kernel reports
+//! that it copied anyway, because the device cannot read from user pages or the receiver is local, the
+//! connection reverts to ordinary sends.
 //!
-//! What there is to save is the copy into the socket, over a third of a shard's time when it serves fetches. Where the
-//! kernel copies all the same, such sends cost nearly twice the processor time of ordinary ones.
+//! Zero-copy saves the copy into the socket, which is over a third of a shard's time when it serves fetches.
+//! If the kernel copies anyway, a send costs nearly twice the CPU time of an ordinary one.
 //!
 //! Source: Linux, `Documentation/networking/msg_zerocopy.rst`.
 
@@ -20,33 +21,32 @@ use bytes::Bytes;
 
 use super::socket::{self, Completion};
 
-/// Below this pinning pages and being told about it costs more than copying.
+/// Below this size, page pinning and the notification cost more than copying.
 const SEND_BYTES_MIN: usize = 64 * 1024;
-/// Many small slices fill the kernel's packets badly: the average has to be at least this.
+/// The minimum average slice size. Many small slices fill the kernel's packets poorly.
 const SLICE_BYTES_MIN: usize = 8 * 1024;
-/// Sends of one socket that the kernel may owe a word about. Its memory for that (`net.core.optmem_max`) is enough for somewhat more.
+/// The maximum number of sends per socket that await a notification. The kernel's memory for them
+/// (`net.core.optmem_max`) allows somewhat more.
 const PENDING_MAX: usize = 128;
 
-/// One shard's counters.
+/// The zero-copy counters of one shard.
 #[derive(Debug, Default)]
 pub struct ZeroCopyCounters {
-    /// Sends without a copy.
     pub sends: Counter,
-    /// Their bytes.
     pub sent_bytes: Counter,
-    /// Sends that the kernel has done with.
+    /// Sends that the kernel has reported as complete.
     pub completed: Counter,
-    /// Of those, sends that it had to copy.
+    /// Completed sends that the kernel had to copy.
     pub copied: Counter,
-    /// Connections that went back to ordinary sends because of that.
+    /// Connections that reverted to ordinary sends because the kernel copied.
     pub switched_off: Counter,
 }
 
-/// Whether the socket is asked for it.
+/// Whether a socket uses zero-copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Off,
-    /// Not needed yet.
+    /// Allowed, but `SO_ZEROCOPY` is not set until the first suitable send.
     Unasked,
     On,
 }
@@ -56,26 +56,27 @@ enum State {
 struct Pending {
     number: u32,
     bytes: usize,
-    /// Emptied when the kernel has done with them.
+    /// Emptied when the send completes.
     slices: Vec<Bytes>,
 }
 
 /// The zero-copy sends of one socket.
 ///
-/// Memory that the kernel still reads from must not be used for anything else: whoever closes the socket first waits until
-/// [`ZeroCopySends::is_idle`] holds. What is dropped earlier, which happens only when the process ends, is leaked.
+/// Memory must not be reused while the kernel may read it, so the owner waits for [`ZeroCopySends::is_idle`]
+/// before it closes the socket. Sends that are still pending on drop, which happens only at process exit, are
+/// leaked.
 #[derive(Debug)]
 pub struct ZeroCopySends {
     state: State,
     mode: ZeroCopy,
-    /// The number that the kernel will give to the next one.
+    /// The sequence number that the kernel will assign to the next send.
     next_number: u32,
     pending: VecDeque<Pending>,
     pending_bytes: usize,
 }
 
 impl ZeroCopySends {
-    /// For a connection between these addresses.
+    /// In `Auto` mode, zero-copy is off if the peer is on this machine.
     pub fn new(mode: ZeroCopy, local: SocketAddr, peer: SocketAddr) -> Self {
         let stays_here =
             peer.ip().to_canonical().is_loopback() || peer.ip().to_canonical() == local.ip().to_canonical();
@@ -87,7 +88,7 @@ impl ZeroCopySends {
         ZeroCopySends { state, mode, next_number: 0, pending: VecDeque::new(), pending_bytes: 0 }
     }
 
-    /// Whether the kernel has done with everything.
+    /// Whether all sends have completed.
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
@@ -97,7 +98,7 @@ impl ZeroCopySends {
         self.pending_bytes
     }
 
-    /// Whether so many bytes in so many segments are worth it on this socket now.
+    /// Whether to use zero-copy for `bytes` in `segments` segments. Sets `SO_ZEROCOPY` on first use.
     pub fn suits(&mut self, socket: &impl AsRawFd, segments: usize, bytes: usize) -> bool {
         let is_worth_it = bytes >= SEND_BYTES_MIN && bytes / segments.max(1) >= SLICE_BYTES_MIN;
         if self.state == State::Off || !is_worth_it || self.pending.len() >= PENDING_MAX {
@@ -109,8 +110,8 @@ impl ZeroCopySends {
         self.state == State::On
     }
 
-    /// Sends the segments as far as the socket takes them, and at most `copied_max` bytes of them where the kernel has to copy after all. `None`: it takes
-    /// nothing now.
+    /// Sends as much as the socket accepts, or at most `copied_max` bytes if it falls back to an ordinary
+    /// send. Returns `None` if the call would block.
     pub fn send<'a>(
         &mut self,
         socket: &impl AsRawFd,
@@ -125,7 +126,7 @@ impl ZeroCopySends {
                 self.remember(segments, sent);
                 Ok(Some(sent))
             }
-            // No memory for notifications, or for locked pages: not this time.
+            // The kernel lacks memory for notifications or locked pages, so copy this time.
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
                 socket::send(socket, segments, copied_max)
             }
@@ -148,11 +149,11 @@ impl ZeroCopySends {
         self.next_number = self.next_number.wrapping_add(1);
     }
 
-    /// Lets go of what the kernel says it has done with; says whether there was anything.
+    /// Releases the slices of completed sends, and returns whether there were any.
     pub fn reap(&mut self, socket: &impl AsRawFd, counters: &ZeroCopyCounters) -> bool {
         let mut reaped = false;
         while !self.pending.is_empty() {
-            // An error of the socket itself is met where it is used.
+            // Socket errors surface in the next read or write.
             let Ok(Some(completion)) = socket::next_completion(socket) else { break };
             self.complete(completion, counters);
             reaped = true;
@@ -164,7 +165,7 @@ impl ZeroCopySends {
         let sends = completion.last.wrapping_sub(completion.first);
         counters.completed.add(u64::from(sends) + 1);
         for pending in &mut self.pending {
-            // The numbers wrap.
+            // Sequence numbers wrap.
             if pending.number.wrapping_sub(completion.first) <= sends && !pending.slices.is_empty() {
                 pending.slices = Vec::new();
                 self.pending_bytes -= pending.bytes;
@@ -213,7 +214,7 @@ mod tests {
     #[test]
     fn slices_are_kept_until_their_own_send_is_done_with_in_whatever_order() {
         let counters = ZeroCopyCounters::default();
-        // Across the point where the numbers wrap.
+        // Start just before the sequence numbers wrap.
         let mut sends = sends(ZeroCopy::Auto, u32::MAX - 1);
         let segments: Vec<Bytes> = (0..4u8).map(|n| Bytes::from(vec![n; 100])).collect();
         for segment in &segments {
@@ -251,15 +252,15 @@ mod tests {
         }
     }
 
-    /// Takes the memory that the kernel has for a socket's notifications, so that no further one fits, with a packet filter that lets all pass: it is
-    /// charged to the same account (`net.core.optmem_max`). Answers whether the longest filter suffices.
+    /// Exhausts the socket's memory for notifications with an accept-all packet filter, which is charged to
+    /// the same limit (`net.core.optmem_max`). Returns `false` if even the longest filter is too small.
     fn use_up_notification_memory(socket: &TcpStream) -> bool {
         const INSTRUCTIONS_MAX: usize = 4096;
         let load = || SockFilter::new((libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16, 0, 0, 0);
         let pass = || SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, u32::MAX);
         let socket = SockRef::from(socket);
         let fits = |loads: usize| {
-            // The next one is charged before the last one is let go of.
+            // A new filter is charged before the old one is released.
             let _ = socket.detach_filter();
             let filter: Vec<_> = repeat_with(load).take(loads).chain([pass()]).collect();
             socket.attach_filter(&filter).is_ok()
@@ -290,7 +291,7 @@ mod tests {
         assert_eq!(refused.raw_os_error(), Some(libc::ENOBUFS));
         let sent = sends.send(&socket, segments.iter(), 50_000, &counters).expect("it is copied");
         assert_eq!(sent, Some(50_000));
-        assert!(sends.is_idle() && counters.sends.get() == 0, "the kernel owes no word about it");
+        assert!(sends.is_idle() && counters.sends.get() == 0, "no notification is pending");
         assert!(segments.iter().all(Bytes::is_unique));
     }
 

@@ -1,6 +1,8 @@
-//! OffsetCommit (key 8): how far a group has read.
+//! OffsetCommit (key 8): stores a group's consumed offsets.
 //!
-//! Partitions that do not exist are refused here, one by one; what is left goes to the group's coordinator and is answered when it is durable.
+//! Unknown partitions are rejected here individually. The rest go to the group coordinator, which responds
+//! once the offsets are durable.
+//!
 //! Source: `KafkaApis.handleOffsetCommitRequest`, `GroupCoordinatorService.commitOffsets`.
 
 use broker_engine::data::partitions;
@@ -20,7 +22,6 @@ use crate::api::merge::merge_by_name;
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: OffsetCommitRequest<'_> = call.decode()?;
     if let Err(refused) = call.check(Operation::Read, ResourceType::Group, &request.group_id) {
@@ -42,7 +43,8 @@ pub async fn handle(call: Call) -> Answer {
     let (known, refused) = split(&image, &request, may_read);
     drop(image);
     let mut response = OffsetCommitResponse { topics: refused, ..Default::default() };
-    // As in Kafka, a request that is empty from the start does reach the group.
+    // Skip the coordinator if every partition was rejected. As in Kafka, a request that was empty to begin
+    // with does reach it (above).
     if !known.topics.is_empty() {
         let submitted = CoordinatorRequest::changed(&call, &known)?;
         merge(&mut response, commit(&call, &known, submitted, names).await?);
@@ -77,7 +79,7 @@ fn with_names<'a>(mut request: OffsetCommitRequest<'a>, names: &TopicNames) -> O
     request
 }
 
-/// The request without partitions that do not exist or may not be read, and the refusal of those.
+/// Splits a request into its valid part and the error rows for unknown or unauthorized partitions.
 fn split<'a>(
     image: &MetadataImage,
     request: &OffsetCommitRequest<'a>,
@@ -105,7 +107,7 @@ fn split<'a>(
     (known, refused)
 }
 
-/// The whole request has failed: each partition says so.
+/// Builds a response with `error` for every partition.
 fn failed(request: &OffsetCommitRequest<'_>, error: ErrorCode) -> OffsetCommitResponse<'static> {
     let topics = request
         .topics
@@ -132,7 +134,7 @@ fn topic_error(
     }
 }
 
-/// Adds the coordinator's answer to the refusals, each topic once.
+/// Merges the coordinator's response into the error rows, listing each topic once.
 fn merge(response: &mut OffsetCommitResponse<'static>, answer: OffsetCommitResponse<'static>) {
     merge_by_name(
         &mut response.topics,

@@ -1,7 +1,7 @@
-//! TxnOffsetCommit (key 28): how far a group has read, as a part of a transaction.
+//! TxnOffsetCommit (key 28): commits a group's offsets as part of a transaction.
 //!
-//! The coordinator of the transactional id has to know of the group's partition first, as for any batch of a transaction. Partitions that do not exist are refused one
-//! by one, as by OffsetCommit.
+//! As for any transactional write, the group's offsets partition must first be added to the transaction.
+//! Unknown partitions are rejected individually, as in OffsetCommit.
 //!
 //! Source: `KafkaApis.handleTxnOffsetCommitRequest`, `GroupCoordinatorService.commitTransactionalOffsets`.
 
@@ -31,11 +31,10 @@ use crate::shard::Shard;
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
 /// Since this version the group's coordinator adds the group's partition to the transaction.
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 5;
-/// Before this version producers take COORDINATOR_LOAD_IN_PROGRESS for an unknown error (KAFKA-7296).
+/// Before this version, producers treat COORDINATOR_LOAD_IN_PROGRESS as an unknown error (KAFKA-7296).
 const FIRST_VERSION_WITH_LOADING: i16 = 2;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
-/// Asks the group's coordinator.
 pub async fn handle(call: Call) -> Answer {
     let request: TxnOffsetCommitRequest<'_> = call.decode()?;
     let allowed = call
@@ -71,7 +70,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// Has the group's coordinator decide. The inner error is that of all partitions.
+/// Submits the commit to the group coordinator. The inner error applies to all partitions.
 async fn commit(
     call: &Call,
     known: &TxnOffsetCommitRequest<'_>,
@@ -105,10 +104,10 @@ async fn commit(
     }
 }
 
-/// What a producer is told whose offsets are not admitted.
+/// The error code for offsets that failed transaction verification.
 fn refusal(why: NotAdmitted, version: i16) -> ErrorCode {
     match why {
-        // It sends them again, and does not look for another coordinator.
+        // Makes the producer retry without rediscovering the coordinator.
         NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         NotAdmitted::NotInTransaction if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE => {
             ErrorCode::TRANSACTION_ABORTABLE
@@ -123,7 +122,7 @@ fn with_names<'a>(mut request: TxnOffsetCommitRequest<'a>, names: &TopicNames) -
     request
 }
 
-/// The request without partitions that do not exist or may not be read, and the refusal of those.
+/// Splits a request into its valid part and the error rows for unknown or unauthorized partitions.
 fn split<'a>(
     image: &MetadataImage,
     request: &TxnOffsetCommitRequest<'a>,
@@ -150,7 +149,7 @@ fn split<'a>(
     (known, refused)
 }
 
-/// The whole request has failed: each partition says so.
+/// Builds response topics with `error` for every partition.
 fn failed(
     request: &TxnOffsetCommitRequest<'_>,
     error: ErrorCode,

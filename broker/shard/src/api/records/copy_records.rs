@@ -1,7 +1,8 @@
-//! CopyRecords (key 20000): record batches of another cluster, put into a topic with the offsets that they have there. `brokerctl migrate` asks for it; no Kafka broker
-//! serves it.
+//! CopyRecords (key 20000): appends record batches from another cluster at their original offsets. This
+//! extension is used by `brokerctl migrate`, and Kafka does not have it.
 //!
-//! A topic takes copies as long as its config `migration.source` names their source, and refuses producers for as long. [`broker_engine::data::copy`] does the rest.
+//! While a topic's `migration.source` config is set, it accepts copies from that source and rejects
+//! producers. See [`broker_engine::data::copy`].
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use protocol::wire::Records;
 
 use crate::api::call::{Answer, Call};
 
-/// Appends, and answers when all in-sync replicas have the batches.
+/// Responds once all in-sync replicas have the batches.
 pub async fn handle(call: Call) -> Answer {
     let request: CopyRecordsRequest<'_> = call.decode()?;
     let allowed = call.check_cluster(Operation::ClusterAction);
@@ -60,7 +61,7 @@ pub async fn handle(call: Call) -> Answer {
 fn find(call: &Call, name: &str, source: &str, partition: i32) -> Result<LedPartition, AppendFailure> {
     let image = call.shard.image();
     let topic = partitions::find_topic(&image, TopicName::Name(name)).map_err(AppendFailure::new)?;
-    // Coordinators trust what is in their logs, so only they write there.
+    // Coordinators trust the contents of their logs, so only they may write to them.
     if topic.is_internal() {
         let message = format!("Cannot copy records into internal topic {name}.");
         return Err(AppendFailure::explained(ErrorCode::INVALID_TOPIC_EXCEPTION, message));

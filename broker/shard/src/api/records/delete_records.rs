@@ -1,7 +1,10 @@
-//! DeleteRecords (key 21): moves the start of logs forward (KIP-107).
+//! DeleteRecords (key 21): advances log start offsets (KIP-107).
 //!
-//! Answered when the new start is durable on the in-sync replicas; segments that lie wholly below it go with the next look at retention. Source:
-//! `KafkaApis.handleDeleteRecordsRequest`, `ReplicaManager.deleteRecordsOnLocalLog`, `Partition.deleteRecordsOnLeader`.
+//! The response waits until the new offset is durable on the in-sync replicas. The next retention check
+//! deletes the segments entirely below it.
+//!
+//! Source: `KafkaApis.handleDeleteRecordsRequest`, `ReplicaManager.deleteRecordsOnLocalLog`,
+//! `Partition.deleteRecordsOnLeader`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,10 +23,10 @@ use storage::Offset;
 use crate::api::call::{Answer, Call};
 use crate::shard::Shard;
 
-/// What is told as the log's start when nothing was deleted.
+/// The low watermark that accompanies an error.
 const UNKNOWN: i64 = -1;
 
-/// Asks every partition's owner. Of a partition that is named more than once the last offset counts, as in Kafka.
+/// If a partition is listed more than once, its last offset applies, as in Kafka.
 pub async fn handle(call: Call) -> Answer {
     let request: DeleteRecordsRequest<'_> = call.decode()?;
     let mut wanted: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
@@ -48,7 +51,7 @@ pub async fn handle(call: Call) -> Answer {
         name: (*topic).into(),
         partitions: partitions
             .keys()
-            .map(|partition| row(*partition, answers.next().expect("one answer per question")))
+            .map(|partition| row(*partition, answers.next().expect("one result per partition")))
             .collect(),
         ..Default::default()
     });
@@ -70,7 +73,7 @@ fn find(call: &Call, topic: &str, partition: i32) -> Result<LedPartition, ErrorC
     if topic.is_internal() { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(led) }
 }
 
-/// On the owner: the log's start after the deletion.
+/// Runs on the owning shard. Returns the new log start offset.
 async fn delete(
     shard: Rc<Shard>,
     led: LedPartition,

@@ -1,4 +1,4 @@
-//! DescribeProducers (key 61): the idempotent producers that partitions remember (KIP-664).
+//! DescribeProducers (key 61): the producer state of partitions (KIP-664).
 //!
 //! Source: `ReplicaManager.activeProducerState`.
 
@@ -16,13 +16,13 @@ use protocol::messages::describe_producers::{
 
 use crate::api::call::{Answer, Call};
 
-/// Why a partition's producers cannot be told.
+/// An error code and its message.
 type Refused = (ErrorCode, String);
 
-/// No marker has come yet, or no transaction is open.
+/// The coordinator epoch before the first marker, or the start offset without an open transaction.
 const NONE: i32 = -1;
 
-/// Asks every partition's owner. Followers respond too, so that an operator can compare replicas.
+/// Followers respond too, so that an operator can compare replicas.
 pub async fn handle(call: Call) -> Answer {
     let request: DescribeProducersRequest<'_> = call.decode()?;
     let mut answers = Vec::new();
@@ -45,7 +45,7 @@ pub async fn handle(call: Call) -> Answer {
         partitions: topic
             .partition_indexes
             .iter()
-            .map(|partition| row(*partition, answers.next().expect("one answer per question")))
+            .map(|partition| row(*partition, answers.next().expect("one result per partition")))
             .collect(),
         ..Default::default()
     });

@@ -1,9 +1,10 @@
-//! Fetch (key 1): record batches from the cache or the segments to the socket, without copying.
+//! Fetch (key 1): sends record batches from the cache or the segments to the socket, without copying.
 //!
-//! A request below `min_bytes` parks on the shards that own its partitions until enough is there or `max_wait_ms` is over;
-//! it is woken by appends. Answers consist of small encoded headers and the stored batches themselves.
+//! A request below `min_bytes` waits on the shards that own its partitions until appends provide enough data
+//! or `max_wait_ms` expires. A response consists of small encoded headers and the stored batches.
 //!
-//! A leader may send a consumer to a follower in its rack (KIP-392), and followers serve whoever comes, if the request is of a version that knows of this.
+//! A leader may redirect a consumer to a follower in its rack (KIP-392). Followers serve any request whose
+//! version supports that.
 //!
 //! Source: KIP-227 (sessions), KIP-320 and KIP-595 (epochs), KIP-516 (topic ids), KIP-951 (leader hints),
 //! `KafkaApis.handleFetchRequest`, `DelayedFetch`.
@@ -44,21 +45,21 @@ use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
-/// Before it the server had to answer within each partition's limit, and consumers did not change the order of partitions.
+/// Earlier versions have only per-partition limits, and their consumers do not rotate the order of
+/// partitions.
 const FIRST_VERSION_WITH_TOTAL_LIMIT: i16 = 3;
-/// Before it consumers read message sets.
+/// Earlier versions return message sets.
 const FIRST_VERSION_WITH_BATCHES: i16 = 4;
 const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 6;
 /// From this version on consumers may read from followers.
 const FIRST_VERSION_WITH_RACKS: i16 = 11;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_LEADER_HINTS: i16 = 16;
-/// An answer takes at most this fraction of a shard's memory for requests …
+/// A response uses at most this fraction (1/n) of a shard's request budget.
 const MEMORY_FRACTION_PER_ANSWER: u64 = 64;
-/// … but may always have so much.
+/// The lower bound of that limit.
 const MEMORY_PER_ANSWER_MIN: usize = 1 << 20;
 
-/// Reads, waits if there is too little, and answers.
 pub async fn handle(call: Call) -> Answer {
     let request: FetchRequest<'_> = call.decode()?;
     let uses_topic_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
@@ -69,13 +70,14 @@ pub async fn handle(call: Call) -> Answer {
         Ok(plan) => plan,
         Err(error) => return call.respond(&FetchResponse { error_code: error.code(), ..Default::default() }),
     };
-    // Who has had too much gets nothing now, and is told when to come again.
+    // A throttled client gets an empty response with the throttle time.
     let throttle_time_ms = call.charge(QuotaKey::ConsumerByteRate, 0.0);
     if throttle_time_ms > 0 {
         let session_id = plan.session_id();
         return call.respond(&FetchResponse { throttle_time_ms, session_id, ..Default::default() });
     }
-    // Reading takes memory until the client has taken the answer, so only the front of the connection's queue reads.
+    // A read holds memory until its response is sent, so only the request at the front of the connection's
+    // queue reads.
     runtime::wait_for_next_poll().await;
     let limits = ReadLimits {
         max_bytes: (request.max_bytes.max(0) as usize)
@@ -120,22 +122,22 @@ pub async fn handle(call: Call) -> Answer {
     Ok(answer)
 }
 
-/// Where the client is, if that matters.
+/// The client's rack, if rack-aware replica selection applies.
 fn rack(call: &Call, request: &FetchRequest<'_>) -> Option<Arc<str>> {
     let selects = call.shard.config().replica_selector_class == Some(ReplicaSelector::RackAware);
     let is_known = call.version >= FIRST_VERSION_WITH_RACKS && !request.rack_id.is_empty();
     (selects && is_known).then(|| Arc::from(&*request.rack_id))
 }
 
-/// Most bytes of one answer: the configured limit, and no more than a fraction of the shard's memory, so that a few clients that do not take
-/// their answers leave enough for others.
+/// The maximum response size: the configured limit, capped at a fraction of the shard's budget so that a few
+/// stalled clients cannot exhaust it.
 pub(crate) fn max_response_bytes(shard: &Shard) -> usize {
     let share = shard.budget.total_bytes() / MEMORY_FRACTION_PER_ANSWER;
     let share = usize::try_from(share).unwrap_or(usize::MAX).max(MEMORY_PER_ANSWER_MIN);
     share.min(shard.config().fetch_max_bytes as usize)
 }
 
-/// Gives back the memory of an answer when its last segment has been sent.
+/// Attaches the permits to the last segment, so that they are released when the response has been sent.
 pub(crate) fn hold(segments: &mut [Bytes], memory: Few<Permit>) {
     if let Some(last) = segments.last_mut()
         && !memory.is_empty()
@@ -182,14 +184,14 @@ fn session_request(
     }
 }
 
-/// How long a request may wait for how much.
+/// The conditions that complete a delayed fetch.
 #[derive(Debug, Clone, Copy)]
 pub struct FetchWait {
     min_bytes: usize,
     deadline: Instant,
 }
 
-/// Reads all partitions, again and again until there is enough or time is over.
+/// Reads all partitions, and waits and rereads until `min_bytes` are available or the deadline passes.
 pub async fn read_or_wait(
     call: &Call,
     plan: &FetchPlan,
@@ -208,7 +210,7 @@ pub async fn read_or_wait(
             wait = FetchWait { min_bytes: 1, deadline: wait.deadline.max(Instant::now() + remote_wait) };
         }
         let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::is_urgent);
-        // Woken for more, but no further whole batch fits the limits: this is what there is.
+        // The wakeup yielded nothing, because no further batch fits within the limits.
         let is_stuck = bytes_before.is_some_and(|before| bytes <= before);
         let left = wait.deadline.saturating_duration_since(Instant::now());
         if is_enough || is_stuck || left.is_zero() || groups.is_empty() {
@@ -218,11 +220,11 @@ pub async fn read_or_wait(
             .iter()
             .map(|(_, group)| group.iter().map(|(place, _)| results[*place].bytes).sum())
             .collect();
-        // Nothing of the cache is held while waiting.
+        // Do not pin cache buffers while waiting.
         drop((results, memory));
         let missing = wait.min_bytes - bytes;
         if !wait_for_bytes(shard, &groups, limits.isolation, &have, missing, left).await {
-            // No more waiting: one last look.
+            // Timed out or shutting down: read one last time.
             bytes_before = Some(usize::MAX);
             continue;
         }
@@ -230,7 +232,7 @@ pub async fn read_or_wait(
     }
 }
 
-/// Finds every partition's log; those that cannot be read have their result already.
+/// Groups the reads by owning shard. Unreadable partitions get their error result immediately.
 fn route(call: &Call, plan: &FetchPlan) -> (Few<ReadResult>, Groups) {
     let shard = &call.shard;
     let image = shard.image();
@@ -248,7 +250,7 @@ fn route(call: &Call, plan: &FetchPlan) -> (Few<ReadResult>, Groups) {
                     max_bytes: partition.max_bytes.max(0) as usize,
                 };
                 reads.push((held.owner, (place, read)));
-                // Replaced when the owner has answered.
+                // A placeholder until the owning shard responds.
                 results.push(ReadResult::failed(ErrorCode::UNKNOWN_SERVER_ERROR));
             }
             Err(error) => results.push(ReadResult::failed(error)),
@@ -269,9 +271,11 @@ fn find_readable(
     (held.is_led || may_follow).then_some(held).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
-/// Waits until the request is worth reading again; false if time is over or the broker stops first. `have` is what each group had when it was read.
+/// Waits until the partitions are worth rereading. Returns `false` on timeout or shutdown. `bytes_read` is
+/// the size of each group's last read.
 ///
-/// With several shards each waits for an equal part of the missing bytes: when all of them are there, at least one shard has its part.
+/// With several shards, each waits for an equal share of the missing bytes. Once the total has arrived, at
+/// least one shard has its share.
 async fn wait_for_bytes(
     shard: &Rc<Shard>,
     groups: &Groups,
@@ -309,7 +313,8 @@ async fn wait_for_bytes(
     matches!(runtime::timeout(left, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
 }
 
-/// The shards divide the limit by estimates, and each may exceed its limits by a batch. Only the response's first batch may (KIP-74).
+/// Trims the results to the limits. Shards divide the total by estimates and may each exceed it by a batch,
+/// but only the first batch of the response may do so (KIP-74).
 fn apply_limits(results: &mut [ReadResult], max_bytes: usize, partition_max_bytes: impl Fn(usize) -> usize) {
     let mut left = max_bytes;
     let mut is_first = true;
@@ -388,7 +393,6 @@ fn response<'a>(
     FetchResponse { session_id, responses, node_endpoints: node_endpoints.collect(), ..Default::default() }
 }
 
-/// The topic as metadata are asked for it.
 pub fn topic_name(topic: &TopicRef) -> TopicName<'_> {
     match topic {
         TopicRef::Name(name) => TopicName::Name(name),

@@ -1,7 +1,9 @@
-//! Reads the partitions of a fetch on the shards that own them, and divides the request's size limit among those.
+//! Reads the partitions of a fetch on their owning shards, and divides the request's size limit among those
+//! shards.
 //!
-//! Each shard first gets an equal share, which is enough for a consumer that keeps up. A shard that has more reads nothing and reports how much it has. The
-//! rest of the limit then goes to the partitions of those shards in the order of the request, so that no shard reads what the response has no room for.
+//! Each shard first gets an equal share, which is enough for a consumer that keeps up. A shard with more data
+//! reads nothing and reports how much it has. The rest of the limit is then allocated to those shards'
+//! partitions in request order, so that no shard reads data that does not fit in the response.
 
 use std::rc::Rc;
 
@@ -14,15 +16,15 @@ use protocol::wire::Few;
 
 use crate::shard::Shard;
 
-/// The reads of one request by shard, each with its place in the request.
+/// The reads of one request grouped by shard, each with its index in the request.
 pub type Groups = ByOwner<(usize, PartitionRead)>;
 
-/// The reads of a group, without their places.
+/// The reads of a group, without their indexes.
 pub fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
     group.iter().map(|(_, read)| *read).collect()
 }
 
-/// Puts what each partition yields at its place in `results`. Returns the memory that this takes.
+/// Stores each partition's result at its index in `results`. Returns the permits for the memory used.
 pub async fn read_shards(
     shard: &Rc<Shard>,
     groups: &Groups,
@@ -69,7 +71,7 @@ async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -
     loop {
         let left = limits.max_bytes.saturating_sub(reads.iter().flatten().map(bytes_of).sum());
         let parts = divide(left, &demands, groups.len());
-        // Also a shard without a part reports offsets and errors.
+        // A shard without an allocation still reports offsets and errors.
         let due = reads.iter_mut().zip(&parts).zip(groups.iter());
         let due = due.filter(|((read, part), _)| read.is_none() || **part > 0);
         let calls = due.map(|((read, &max_bytes), (owner, group))| async move {
@@ -79,8 +81,9 @@ async fn read_several(shard: &Rc<Shard>, groups: &Groups, limits: &ReadLimits) -
             );
         });
         join_all(calls.collect::<Vec<_>>()).await;
-        // A part that has yielded nothing, such as that of a damaged partition, must not starve the other shards. A read that timed out waiting for
-        // memory has no permit: its part is not passed on, because the waits would add up.
+        // An allocation that yielded nothing, as for a damaged partition, must not starve the other shards. A
+        // read that timed out waiting for memory has no permit. Its allocation is not redistributed, because
+        // the waits would add up.
         let is_unused =
             |(read, part): (&ShardReads, &usize)| *part > 0 && read.permit.is_some() && bytes_of(read) == 0;
         let is_unused = reads.iter().flatten().zip(&parts).any(is_unused);
@@ -105,7 +108,7 @@ fn bytes_of(read: &ShardReads) -> usize {
     read.results.iter().map(|result| result.bytes).sum()
 }
 
-/// About how much a partition has to read.
+/// The estimated number of bytes available in a partition.
 #[derive(Debug, Clone, Copy)]
 struct Demand {
     place: usize,
@@ -113,8 +116,8 @@ struct Demand {
     bytes: usize,
 }
 
-/// Each group's part of `max_bytes`, by `demands` in the order of the request. The first partition with data always has a part, because a fetch has to make
-/// progress.
+/// Allocates `max_bytes` to the groups, serving `demands` in request order. The first partition with data
+/// always gets an allocation, because a fetch must make progress.
 fn divide(max_bytes: usize, demands: &[Demand], groups: usize) -> Vec<usize> {
     let (mut parts, mut left) = (vec![0; groups], max_bytes.max(1));
     for demand in demands {

@@ -1,4 +1,5 @@
-//! Leader hints (KIP-951): whoever asks a broker that does not lead is told at once who does, and need not ask for metadata first.
+//! Leader hints (KIP-951): error responses name the current leader, which saves the client a Metadata
+//! request.
 //!
 //! Source: `KafkaApis.getCurrentLeader`.
 
@@ -10,7 +11,7 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use storage::{LeaderEpoch, PartitionId};
 
-/// The hints of one answer: leaders of partitions, and the addresses of those that were named.
+/// Collects the leader hints of one response, and the endpoints of those leaders.
 pub struct LeaderHints<'i> {
     image: &'i MetadataImage,
     me: BrokerId,
@@ -18,27 +19,26 @@ pub struct LeaderHints<'i> {
     named: BTreeSet<BrokerId>,
 }
 
-/// Where clients reach a leader.
+/// The advertised address of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderEndpoint {
-    /// Which broker.
     pub id: BrokerId,
-    /// Name or address.
     pub host: String,
-    /// TCP port.
     pub port: i32,
-    /// Its rack.
     pub rack: Option<String>,
 }
 
 impl<'i> LeaderHints<'i> {
-    /// No hints yet; leaders are those of `image`, which is that of broker `me`, and their addresses those of `listener`.
+    /// `image` is the metadata of the local broker `broker_id`. `listener` selects the endpoints.
     pub fn new(image: &'i MetadataImage, me: BrokerId, listener: &'i str) -> Self {
         LeaderHints { image, me, listener, named: BTreeSet::new() }
     }
 
-    /// The leader of a partition and its epoch, for who was answered that it does not know who leads; the leader may be [`BrokerId::NONE`]. None with other
-    /// answers, and if this broker does not know either: it leads by its metadata, and refuses to (`broker_engine::replication::stale_leader`).
+    /// Returns the partition's leader and epoch if `error` indicates stale client metadata. The leader may be
+    /// [`BrokerId::NONE`].
+    ///
+    /// Returns `None` if this broker is a stale leader (`broker_engine::replication::stale_leader`), because
+    /// it does not know the real one.
     pub fn leader_of(
         &mut self,
         topic: TopicName<'_>,
@@ -57,7 +57,7 @@ impl<'i> LeaderHints<'i> {
         Some((found.leader, found.leader_epoch))
     }
 
-    /// The addresses of the leaders that were named and are there, by id.
+    /// The endpoints of the hinted leaders that are not fenced, ordered by id.
     pub fn endpoints(&self) -> Vec<LeaderEndpoint> {
         let alive = self.named.iter().filter_map(|id| self.image.broker(*id)).filter(|broker| !broker.fenced);
         alive

@@ -1,8 +1,10 @@
-//! ListOffsets (key 2): where a log starts, ends, or reaches a timestamp.
+//! ListOffsets (key 2): looks up the start or end offset of a log, or the offset for a timestamp.
 //!
-//! A replica id of -2 (Kafka's `DEBUGGING_REPLICA_ID`) asks for the end of this broker's replica, whoever leads: so tools find out how far followers are.
+//! Replica id -2 (Kafka's `DEBUGGING_REPLICA_ID`) queries this broker's replica even if it is a follower,
+//! which lets tools measure follower lag.
 //!
-//! Source: KIP-79 (timestamps), KIP-98 (isolation), KIP-734 (maximum timestamp), KIP-405 (local log), `KafkaApis.handleListOffsetRequest`.
+//! Source: KIP-79 (timestamps), KIP-98 (isolation), KIP-734 (maximum timestamp), KIP-405 (local log),
+//! `KafkaApis.handleListOffsetRequest`.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -32,26 +34,26 @@ const ANY_REPLICA: i32 = -2;
 const FIRST_VERSION_WITH_EPOCHS: i16 = 4;
 const FIRST_VERSION_WITH_OFFSET_NOT_AVAILABLE: i16 = 5;
 
-/// One partition's question, on its way to the owner.
+/// The lookup for one partition, which is sent to its owning shard.
 #[derive(Debug, Clone, Copy)]
 struct Question {
     held: HeldPartition,
     timestamp: i64,
     asked: Asked,
-    /// Whether the end of the log is the answer where no record is as late as the timestamp.
+    /// Whether to return the end offset if no record is at or after the timestamp.
     or_end: bool,
 }
 
-/// Whose records count.
+/// The records that a lookup considers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
-    /// Those that a consumer of the leader may read.
+    /// Records that a consumer may read from the leader.
     Leader(Isolation),
-    /// All that this broker has, whether it leads or follows.
+    /// All records of the local replica, whether leader or follower.
     Replica,
 }
 
-/// What is known of the place asked for.
+/// The result of a lookup.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     timestamp: i64,
@@ -68,7 +70,8 @@ impl Place {
         log_start_offset: UNKNOWN,
     };
 
-    /// Version 0 has offsets from which a reader can begin, the highest first: Kafka takes starts of segments, here it is the start of the log.
+    /// Version 0 returns a list of starting offsets in descending order. Kafka lists segment base offsets,
+    /// whereas this broker adds only the log start offset.
     fn old_style_offsets(self, max_num_offsets: i32) -> Vec<i64> {
         let offsets =
             [Some(self.offset), (self.log_start_offset < self.offset).then_some(self.log_start_offset)];
@@ -77,7 +80,6 @@ impl Place {
     }
 }
 
-/// Asks every partition's owner.
 pub async fn handle(call: Call) -> Answer {
     let request: ListOffsetsRequest<'_> = call.decode()?;
     let asked = match request.replica_id {
@@ -114,7 +116,7 @@ pub async fn handle(call: Call) -> Answer {
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| row(call.version, partition, answers.next().expect("one answer per question")))
+            .map(|partition| row(call.version, partition, answers.next().expect("one result per partition")))
             .collect(),
         ..Default::default()
     });
@@ -227,7 +229,7 @@ async fn answer(
     })
 }
 
-/// Whether a leader has heard from its followers how far everything is committed (KIP-207).
+/// Whether the leader has learned the current high watermark from its followers (KIP-207).
 fn knows_latest(shard: &Shard, id: &TopicIdPartition) -> bool {
     shard.replication.replicas.get(id).is_some_and(|hosted| hosted.knows_latest_offset())
 }
@@ -239,7 +241,7 @@ fn row(
 ) -> ListOffsetsPartitionResponse<'static> {
     let (error, place) = match answer {
         Ok(place) => (ErrorCode::NONE, place),
-        // Older clients do not know the code, and try again for this one, too.
+        // Older clients do not know that code, and also retry on this one.
         Err(ErrorCode::OFFSET_NOT_AVAILABLE) if version < FIRST_VERSION_WITH_OFFSET_NOT_AVAILABLE => {
             (ErrorCode::LEADER_NOT_AVAILABLE, Place::NOWHERE)
         }

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (key 23): where a leader epoch ended, so that a consumer notices lost records (KIP-320).
+//! OffsetForLeaderEpoch (key 23): the end offset of a leader epoch, which consumers use to detect truncation
+//! (KIP-320).
 //!
 //! Source: `KafkaApis.handleOffsetForLeaderEpochRequest`, `LeaderEpochFileCache.endOffsetFor`.
 
@@ -16,7 +17,6 @@ use crate::api::call::{Answer, Call};
 
 const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
 
-/// Asks every partition's owner.
 pub async fn handle(call: Call) -> Answer {
     let request: OffsetForLeaderEpochRequest<'_> = call.decode()?;
     let mut answers = Vec::new();
@@ -45,8 +45,8 @@ pub async fn handle(call: Call) -> Answer {
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| match answers.next().expect("one answer per question") {
-                // No epoch, or one that has yet to begin.
+            .map(|partition| match answers.next().expect("one result per partition") {
+                // The epoch is undefined, or newer than the current one.
                 Ok(None) => EpochEndOffset { partition: partition.partition, ..Default::default() },
                 Ok(Some((epoch, end_offset))) => EpochEndOffset {
                     partition: partition.partition,
@@ -73,7 +73,8 @@ fn find(
 ) -> Result<LedPartition, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_topic(&image, Operation::Describe, TopicName::Name(topic))?;
-    // A follower checks the epoch too: the error tells the client whose metadata is stale.
+    // A follower checks the epoch too, because that error shows whether the client's or the broker's metadata
+    // is stale.
     let held = partitions::find_held(&call.shard, topic, partition.partition)?;
     check_leader_epoch(partition.current_leader_epoch, held.leader_epoch)?;
     partitions::find_led(&call.shard, topic, partition.partition)

@@ -1,6 +1,7 @@
-//! Fetch in versions 0 to 3: consumers before Kafka 0.11 read message sets, made of the batches that were read for them.
+//! Fetch v0 to v3: down-converts record batches to message sets for consumers before Kafka 0.11.
 //!
-//! Source: KIP-283 (`message.downconversion.enable`), `KafkaApis.handleFetchRequest` and `RecordsUtil` of Kafka 3.9.
+//! Source: KIP-283 (`message.downconversion.enable`), `KafkaApis.handleFetchRequest` and `RecordsUtil` of
+//! Kafka 3.9.
 
 use broker_engine::data::conversion::{self, Fetched};
 use broker_engine::data::partitions;
@@ -15,12 +16,13 @@ use protocol::wire::Few;
 use super::fetch::{FetchWait, read_or_wait};
 use crate::api::call::Call;
 
-/// The first version whose consumers know timestamps.
+/// The first version whose messages have timestamps.
 const FIRST_VERSION_WITH_MAGIC_1: i16 = 2;
 
-/// Reads, waits if there is too little, and converts what was read.
+/// Like `read_or_wait`, with down-conversion.
 ///
-/// Where nothing is left, because there were transaction markers alone, the wait goes on behind them: the consumer would come again with the same offset at once.
+/// If the batches were only transaction markers, the fetch continues after them. An empty response would make
+/// the consumer fetch the same offset again immediately.
 pub async fn read_message_sets(
     call: &Call,
     plan: &mut FetchPlan,
@@ -40,7 +42,8 @@ pub async fn read_message_sets(
     }
 }
 
-/// Converts all results in place. What comes back are places where nothing was left of some batches, with the offset behind them.
+/// Converts all results in place. Returns the index and next offset of each partition whose batches produced
+/// no messages.
 async fn convert(
     call: &Call,
     partitions: &[FetchPartition],

@@ -1,4 +1,5 @@
-//! Produce in versions 0 to 2: the message sets of producers before Kafka 0.11 become record batches, and from there on the request is like any other.
+//! Produce v0 to v2: up-converts the message sets of producers before Kafka 0.11 to record batches. The
+//! request then takes the normal path.
 //!
 //! Source: `LogValidator` of Kafka 3.9.
 
@@ -19,21 +20,21 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::api::call::{Call, Refusal};
 
-/// What is left to do for a request that was converted.
+/// The state of a converted request until its response is built.
 pub struct Converted {
-    /// Later requests of the connection wait for this: what they bring comes behind in the logs.
+    /// Blocks the connection's later conversions, which preserves the order of appends.
     turn: Option<OwnedMutexGuard<()>>,
-    /// Message sets that cannot be converted, by the place of their partition in the request.
+    /// Conversion errors, by the partition's index in the request.
     refused: Vec<(usize, AppendFailure)>,
 }
 
 impl Converted {
-    /// The request's batches have their place in the logs: the next one may come.
+    /// Unblocks the next request. Call it once the order of this request's appends is fixed.
     pub fn is_appended(&mut self) {
         self.turn = None;
     }
 
-    /// Says why what could not be converted was not appended.
+    /// Overwrites the results of partitions whose conversion failed.
     pub fn explain(self, results: &mut [AppendResult]) {
         for (place, failure) in self.refused {
             results[place] = Err(failure);
@@ -41,7 +42,7 @@ impl Converted {
     }
 }
 
-/// Puts batches into the request where it has message sets.
+/// Rewrites the request's frame with record batches in place of message sets.
 pub async fn convert(call: &mut Call) -> Result<Converted, Refusal> {
     let turn = match &call.connection {
         Some(connection) => Some(Arc::clone(connection.conversions()).lock_owned().await),
@@ -88,7 +89,7 @@ pub async fn convert(call: &mut Call) -> Result<Converted, Refusal> {
     Ok(Converted { turn, refused })
 }
 
-/// The message sets for topics that the client may write to, and the places of their partitions in the request.
+/// Returns the request indexes and message sets of the partitions that the client may write to.
 fn message_sets(call: &Call, request: &ProduceRequest<'_>) -> (Vec<usize>, Vec<Produced>) {
     let (image, live) = (call.shard.image(), call.shard.live());
     let mut place = 0;

@@ -1,8 +1,9 @@
-//! Produce (key 0): record batches into partition logs, acknowledged when they are durable.
+//! Produce (key 0): appends record batches to partition logs, and acknowledges them when they are durable.
 //!
-//! The work that must keep a connection's order (validation, offsets, journal) happens in the first poll of
-//! [`handle`], which the connection does at receipt; only the wait for the journal's sync comes after it, and the request's memory is free by then.
-//! Partitions of another shard cross the mesh together, their records as slices of the frame.
+//! The work that must follow a connection's request order (validation, offset assignment, the journal append)
+//! happens in the first poll of [`handle`], on receipt. Only the wait for durability comes later, when the
+//! request's memory has been released. All partitions of another shard are sent in one mesh call, with their
+//! records as slices of the frame.
 //!
 //! Source: KIP-98 (idempotence), KIP-467 (record errors), KIP-516 (topic ids), KIP-951 (leader hints),
 //! `kafka.server.ReplicaManager.appendRecords`.
@@ -38,7 +39,7 @@ use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
-/// Before it producers sent message sets.
+/// Earlier versions carry message sets.
 const FIRST_VERSION_WITH_BATCHES: i16 = 3;
 const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 4;
 const FIRST_VERSION_WITH_ZSTD: i16 = 7;
@@ -47,7 +48,7 @@ const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
-/// Appends, and answers as `acks` asks.
+/// Appends the batches, and responds according to `acks`.
 pub async fn handle(mut call: Call) -> Answer {
     let mut converted = match call.version >= FIRST_VERSION_WITH_BATCHES {
         true => None,
@@ -55,7 +56,7 @@ pub async fn handle(mut call: Call) -> Answer {
     };
     let request: ProduceRequest<'_> = call.decode()?;
     if request.transactional_id.is_none() && has_transactional_records(&request) {
-        // In a log it would be part of a transaction that nobody ends.
+        // Such a batch would open a transaction that no coordinator ever ends.
         let refused = AppendFailure::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         return refuse_all(&call, &request, refused);
     }
@@ -88,7 +89,7 @@ pub async fn handle(mut call: Call) -> Answer {
     converted.iter_mut().for_each(old_produce::Converted::is_appended);
     let mut response = response_without_results(&request);
     response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
-    // The records are in the journal's buffer by now: while they are being synced, the next request can be received where they were.
+    // The records are now in the journal's buffer, so the receive buffer can be reused during the sync.
     call.let_go_of_frame();
     let mut results = appending.await;
     if let Some(converted) = converted {
@@ -106,12 +107,12 @@ pub async fn handle(mut call: Call) -> Answer {
     call.respond(&response)
 }
 
-/// A producer that wants no answer learns of an error by losing its connection.
+/// With acks=0, closing the connection is the only way to report an error.
 fn unanswered(failure: &AppendFailure) -> Refusal {
     Refusal::new(format!("produce with acks=0 failed: {}", failure.code))
 }
 
-/// Whether a batch says that it belongs to a transaction.
+/// Whether any batch has the transactional flag.
 fn has_transactional_records(request: &ProduceRequest<'_>) -> bool {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     partitions.filter_map(|data| data.records.as_ref()).any(|records| match records {
@@ -120,7 +121,7 @@ fn has_transactional_records(request: &ProduceRequest<'_>) -> bool {
     })
 }
 
-/// The answer to a request of which nothing is appended.
+/// Responds with the same error for every partition.
 fn refuse_all(call: &Call, request: &ProduceRequest<'_>, why: AppendFailure) -> Answer {
     if request.acks == 0 {
         return Err(unanswered(&why));
@@ -132,7 +133,8 @@ fn refuse_all(call: &Call, request: &ProduceRequest<'_>, why: AppendFailure) -> 
     call.respond(&response)
 }
 
-/// Appends every partition's batch on its owner; results are in the order of the request. What has to keep its order has happened when this returns.
+/// Appends each batch on its owning shard. The order of the appends is fixed before this returns, and the
+/// results are in request order.
 fn append(
     call: &Call,
     routed: Few<Routed>,
@@ -149,14 +151,14 @@ fn append(
     }
 }
 
-/// The shard that owns all partitions, if it is one and none of them is refused already.
+/// The shard that owns all partitions, if there is only one and routing rejected none.
 fn only_owner(routed: &[Routed]) -> Option<ShardId> {
     let mut owners = routed.iter().map(|routed| routed.as_ref().ok().map(|(owner, _)| *owner));
     let first = owners.next()??;
     owners.all(|owner| owner == Some(first)).then_some(first)
 }
 
-/// Appends what different shards own or was refused already.
+/// The general case of `append`, with several owners or rejected partitions.
 fn append_apart(
     call: &Call,
     routed: Few<Routed>,
@@ -169,7 +171,7 @@ fn append_apart(
         match routed {
             Ok((owner, append)) => {
                 appends.push((owner, (place, append)));
-                // Replaced below: every owner answers for all that it was given.
+                // A placeholder: each owner returns a result for every append.
                 results.push(Err(AppendFailure::new(ErrorCode::UNKNOWN_SERVER_ERROR)));
             }
             Err(failure) => results.push(Err(failure)),
@@ -180,7 +182,7 @@ fn append_apart(
         let answer = append_on(call, owner, appends, rules, client.clone());
         async move { (places, answer.await) }
     });
-    // All of them begin now, not when they are awaited.
+    // Collecting starts all appends now, rather than when they are awaited.
     let calls: Vec<_> = calls.collect();
     async move {
         for (places, group) in join_all(calls).await {
@@ -192,7 +194,7 @@ fn append_apart(
     }
 }
 
-/// Begins the appends on their owner.
+/// Starts the appends on their owning shard.
 fn append_on(
     call: &Call,
     owner: ShardId,
@@ -205,7 +207,7 @@ fn append_on(
     let append =
         move |shard: &Rc<Shard>| super::validated_append::append_all(shard, appends, rules, client.as_ref());
     if owner == call.shard.id {
-        // What has to keep its order has happened when `append_all` returns, so the mesh need not poll ahead.
+        // `append_all` fixes the order before it returns, so the mesh's eager poll is not needed.
         mesh.note_local_call();
         return Either::Left(append(&call.shard));
     }
@@ -214,7 +216,8 @@ fn append_on(
 
 type Routed = Result<(ShardId, PartitionAppend), AppendFailure>;
 
-/// Where each partition's batch goes; and the topics' names if the request has names, shared with the metadata for those that there are.
+/// Resolves the owner of each batch. For versions with topic names, also returns the names, which known
+/// topics share with the metadata image.
 fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str>>) {
     let image = call.shard.image();
     let mut names = Few::new();
@@ -233,7 +236,7 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<Routed>, Few<Arc<str
             let led = topic.and_then(|topic| partitions::find_led(&call.shard, topic, data.index));
             let stage = || partition_append(call, led.map_err(AppendFailure::new)?, data);
             routed.push(match &data.records {
-                // A client without permission for the topic must not remove another one's rejection.
+                // An unauthorized client must not clear another client's recorded rejection.
                 Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
                     call.shard.broker.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
                 }
@@ -263,7 +266,8 @@ fn topic_name(version: i16, name: &str, id: Uuid) -> TopicName<'_> {
     if has_topic_ids(version) { TopicName::Id(id) } else { TopicName::Name(name) }
 }
 
-/// The answer as far as the request says it, but for names: a row for each partition. It borrows nothing, because the request goes first.
+/// Builds a response with an empty row per partition and no topic names. It borrows nothing, because the
+/// request is released first.
 fn response_without_results<'a>(request: &ProduceRequest<'_>) -> ProduceResponse<'a> {
     let topics = request.topic_data.iter().map(|topic| TopicProduceResponse {
         topic_id: topic.topic_id,
@@ -277,7 +281,7 @@ fn response_without_results<'a>(request: &ProduceRequest<'_>) -> ProduceResponse
     ProduceResponse { responses: topics.collect(), ..Default::default() }
 }
 
-/// Gives the topics their names, if there are any, and every row its result; both are in the order of the request.
+/// Fills in the topic names, if any, and the results. Both are in request order.
 fn fill_in<'a>(
     call: &Call,
     response: &mut ProduceResponse<'a>,

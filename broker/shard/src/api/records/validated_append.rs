@@ -1,7 +1,7 @@
-//! Begins the appends of a produce request on their shard, after schema validation if their topic has it.
+//! Starts the appends of a produce request on their shard, after schema validation if their topic enables it.
 //!
-//! A batch whose ids were accepted recently is appended at once. Any other waits for the registry, and its producer's later batches
-//! for that partition wait behind it.
+//! A batch whose schema ids were accepted recently is appended immediately. Any other batch waits for the
+//! registry, and its producer's later batches for that partition queue behind it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,13 +22,13 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use crate::shard::Shard;
 use crate::shard::http::{BatchCheck, RegistryJob};
 
-/// How long a topic still accepts the id of a deleted version.
+/// How long an accepted schema id is cached, and thus how long a topic still accepts a deleted version.
 const ACCEPTED_MS: i64 = 10_000;
 
 type Results = Few<AppendResult>;
 type Check = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 
-/// What has to keep its order has happened when this returns.
+/// Validates and appends the batches. Their order is fixed before this returns.
 pub fn append_all(
     shard: &Rc<Shard>,
     mut appends: Few<PartitionAppend>,
@@ -62,7 +62,7 @@ fn begin(
     }
 }
 
-/// Appends after `checking`, and after the earlier batches of the same producer and partition.
+/// Appends after `check`, and after the earlier batches of the same producer and partition.
 fn append_one(
     shard: &Rc<Shard>,
     mut append: PartitionAppend,
@@ -78,7 +78,7 @@ fn append_one(
     let ((turn, next), (sender, begun)) = (oneshot::channel(), oneshot::channel());
     let previous = shard.schemas.waiting.borrow_mut().insert(key, next);
     let (shard, client) = (Rc::clone(shard), client.cloned());
-    // A task of its own, because a producer with acks=0 may disconnect meanwhile.
+    // Runs in a separate task, because a producer with acks=0 may disconnect during the check.
     broker_runtime::spawn(async move {
         if let Some(checking) = checking
             && let Err(failure) = checking.await
@@ -95,7 +95,7 @@ fn append_one(
             waiting.remove(&key);
         }
     });
-    Either::Left(async move { begun.await.expect("the task runs to its end").await }.boxed_local())
+    Either::Left(async move { begun.await.expect("the task runs to completion").await }.boxed_local())
 }
 
 /// Sets the batch's verdict. Returns the registry's check, if the verdict depends on it.

@@ -18,7 +18,7 @@ pub fn check_group(call: &Call, operation: Operation, group_id: &str) -> Result<
     call.check(operation, ResourceType::Group, group_id)
 }
 
-/// The same for an admin request, which has its own error for an empty id.
+/// Like `check_group`, for admin requests, which reject an empty id with INVALID_GROUP_ID.
 pub fn check_named_group(call: &Call, operation: Operation, group_id: &str) -> Result<(), ErrorCode> {
     check_group(call, operation, group_id)?;
     if group_id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }

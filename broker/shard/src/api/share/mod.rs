@@ -1,4 +1,5 @@
-//! Fetching and acknowledging in share groups (KIP-932). `access` has the checks of all their handlers, and `session` what these two have in common.
+//! Fetching and acknowledging in share groups (KIP-932). `access` has the checks of all share group handlers,
+//! and `session` the code that ShareFetch and ShareAcknowledge share.
 
 pub mod access;
 pub mod session;

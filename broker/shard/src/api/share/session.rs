@@ -1,4 +1,4 @@
-//! What ShareFetch and ShareAcknowledge have in common: the session, and acknowledgements.
+//! Session and acknowledgement handling shared by ShareFetch and ShareAcknowledge.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -21,14 +21,15 @@ use super::access;
 use crate::api::call::Call;
 use crate::shard::Shard;
 
-/// As many as a broker can have.
+/// The most partitions that a broker can host.
 const PARTITIONS_MAX: usize = 100_000;
 /// The length of a UUID.
 const MEMBER_ID_BYTES_MAX: usize = 36;
-/// Runs of one acknowledgement type in a request. Each takes a byte there, and 24 in memory.
+/// The limit on runs of one acknowledgement type per request. A run takes one byte on the wire, but 24 in
+/// memory.
 const RUNS_MAX: usize = 1 << 18;
 
-/// Checks a request that names `partitions` partitions.
+/// Authorizes and validates a request with `partitions` partitions, and returns its session key.
 pub(super) fn key(
     call: &Call,
     group_id: Option<&str>,
@@ -54,7 +55,7 @@ pub(super) fn open(
     watched.partitions = Arc::default();
     broker_runtime::spawn(async move {
         select(pin!(closed), ended).await;
-        // A delivery that this broker's shutdown ends is not the consumer's failure.
+        // A delivery that is interrupted by broker shutdown does not count as a failed attempt.
         if shard.broker.share_sessions.disconnected(&key, &watched) && !*shard.is_draining.borrow() {
             release_all(&shard, &watched.holder);
         }
@@ -69,7 +70,8 @@ fn release_all(shard: &Shard, holder: &Arc<Holder>) {
     }
 }
 
-/// Applies acknowledgements, of which `None` stands for invalid ones, and then ends a closed session. The future has each partition's error.
+/// Applies acknowledgements, where `None` marks invalid ones, and then releases the records of a closing
+/// session. The future yields each partition's error.
 pub(super) fn acknowledge(
     call: &Call,
     session: &Session,

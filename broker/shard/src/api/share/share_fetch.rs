@@ -1,6 +1,7 @@
 //! ShareFetch (key 78): acknowledges records, and acquires the next ones.
 //!
-//! Locked records cannot be dropped to fit a limit, as Fetch drops them. So the request visits the shards in turn, with what remains of its limits.
+//! Unlike Fetch, it cannot drop records to fit a limit, because they are locked. It therefore visits the
+//! shards sequentially, passing on its remaining limits.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -32,7 +33,7 @@ use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
 const RECORD_LIMIT_MODE: i8 = 1;
-/// Clients fetch again at once after most errors, so a response with nothing else is delayed.
+/// Clients refetch immediately after most errors, so a response with only errors is delayed.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.
@@ -41,7 +42,7 @@ pub async fn handle(call: Call) -> Answer {
     let session = match begin(&call, &request) {
         Ok(session) => session,
         Err(code) => {
-            // Clients retry at once, so the wait is their backoff.
+            // Clients retry immediately, so this delay acts as their backoff.
             if code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
                 runtime::sleep(max_wait(&request).min(Duration::from_secs(1))).await;
             }
@@ -141,7 +142,8 @@ async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session
     if fetch.is_full() || session.partitions.is_empty() || call.charge(QuotaKey::ConsumerByteRate, 0.0) > 0 {
         return fetch;
     }
-    // Records take memory until the client has the response, so only the front of the connection's queue reads.
+    // Records hold memory until the response is sent, so only the request at the front of the connection's
+    // queue reads.
     runtime::wait_for_next_poll().await;
     let (deadline, min_bytes) =
         (Instant::now() + max_wait(request), (request.min_bytes.max(1) as usize).min(max_bytes));
@@ -177,13 +179,13 @@ async fn acquire(call: &Call, request: &ShareFetchRequest<'_>, session: &Session
             return fetch;
         }
         if std::mem::replace(&mut must_wait, true) {
-            // A pass that only skips records does not wait for anything.
+            // A pass that only skips records would otherwise never yield.
             runtime::yield_now().await;
         }
     }
 }
 
-/// Waits until a shard has its part of `min_bytes`. False if the deadline passes or the broker stops first.
+/// Waits until a shard has its share of `min_bytes`. Returns `false` on timeout or shutdown.
 async fn wait(
     shard: &Rc<Shard>,
     session: &Session,

@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn (key 24): partitions become part of a transaction. Clients send versions 0 to 3, brokers the others, for the clients whose first batch
-//! they get (KIP-890).
+//! AddPartitionsToTxn (key 24): adds partitions to a transaction. Clients send versions 0 to 3. Brokers send
+//! later versions on behalf of a client when they receive its first batch (KIP-890).
 //!
 //! Source: `KafkaApis.handleAddPartitionsToTxnRequest`.
 
@@ -22,7 +22,6 @@ use crate::api::old_versions::producer_fenced;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_OF_BROKERS: i16 = 4;
 
-/// Asks the coordinators of the transactional ids.
 pub async fn handle(call: Call) -> Answer {
     let asked: AddPartitionsToTxnRequest<'_> = call.decode()?;
     if call.version >= FIRST_VERSION_OF_BROKERS {
@@ -54,7 +53,7 @@ pub async fn handle(call: Call) -> Answer {
     call.respond(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below: results, ..Default::default() })
 }
 
-/// Versions 4 and later. A transaction that names a partition which cannot be added does not reach its coordinator.
+/// Handles versions 4 and later. A transaction with a rejected partition is not passed to its coordinator.
 async fn add_for_broker(
     call: &Call,
     mut asked: AddPartitionsToTxnRequest<'_>,
@@ -82,7 +81,7 @@ async fn add_for_broker(
     response
 }
 
-/// Partitions that do not exist or may not be written. All are added, or none.
+/// Returns the unknown and unauthorized partitions. If there are any, none of the partitions is added.
 fn refused_partitions<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic<'_>],

@@ -1,6 +1,7 @@
-//! EndTxn (key 26): a transaction is committed or aborted. The answer leaves when that is decided for good; the partitions are told afterwards.
+//! EndTxn (key 26): commits or aborts a transaction. The response is sent once the decision is durable, and
+//! the markers are written afterwards.
 //!
-//! Source: `KafkaApis.handleEndTxnRequest`, KIP-890 (version 5 answers with the epoch of the next transaction).
+//! Source: `KafkaApis.handleEndTxnRequest`, KIP-890 (version 5 returns the epoch for the next transaction).
 
 use broker_engine::transactions::request::request;
 use coord::security::{Operation, ResourceType};
@@ -13,7 +14,6 @@ use crate::api::old_versions::producer_fenced;
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;
 
-/// Asks the coordinator of the transactional id.
 pub async fn handle(call: Call) -> Answer {
     let asked: EndTxnRequest<'_> = call.decode()?;
     let end = Request::End {

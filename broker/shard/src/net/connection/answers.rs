@@ -1,4 +1,4 @@
-//! Answers leave in the order of their requests; those that are ready leave together.
+//! Sends responses in request order, batching those that are ready.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -9,11 +9,11 @@ use protocol::wire::Few;
 
 use super::{CloseReason, DispatchOutcome, Driver, RequestState, TURN_BYTES};
 
-/// Ready answers are gathered into one send up to this size.
+/// Ready responses are gathered into one send up to this size.
 const GATHER_BYTES: usize = 256 * 1024;
 
 impl Driver {
-    /// Gathers answers whose turn has come and sends them; says whether anything moved.
+    /// Sends the ready responses at the front of the queue. Returns whether it made progress.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         let mut moved = false;
         loop {
@@ -25,7 +25,7 @@ impl Driver {
                 return Ok(moved);
             }
             self.net.counters.sends.increment();
-            // In one send it takes the least time; in several others are seen between them.
+            // One large send is cheapest, but smaller sends let other work run in between.
             let limit = if self.others_wait() { TURN_BYTES } else { usize::MAX };
             let counters = &self.net.zero_copy_counters;
             match self.outgoing.poll_send(&mut self.stream, limit, &mut self.zero_copy, counters, cx) {
@@ -44,7 +44,7 @@ impl Driver {
         }
     }
 
-    /// Moves ready answers from the front of the queue to the outgoing segments.
+    /// Moves ready responses from the front of the request queue to the send queue.
     fn gather(&mut self) -> bool {
         let mut moved = false;
         while self.unsent_bytes() < GATHER_BYTES {
@@ -58,7 +58,7 @@ impl Driver {
                     Poll::Pending => break,
                 }
             }
-            let request = self.requests.pop_front().expect("looked at above");
+            let request = self.requests.pop_front().expect("checked above");
             (self.net.services.record_request)(request.api_key, request.received.elapsed());
             let RequestState::Done(outcome) = request.state else { unreachable!("polled above") };
             self.done_bytes -= outcome.bytes();
@@ -91,7 +91,7 @@ impl Driver {
         self.outgoing_charge.grow(self.unsent_bytes() - before);
     }
 
-    /// Seals answers ahead of what the socket takes; false if that is not possible any more.
+    /// Encrypts the next chunk of responses if the send queue is short. Returns `false` if encryption fails.
     fn seal(&mut self) -> bool {
         let most = if self.others_wait() { SEAL_BYTES } else { SEAL_ALONE_BYTES };
         let Some(tls) = &mut self.tls else { return true };
@@ -101,13 +101,13 @@ impl Driver {
         let buffers = &self.net.seal_buffers;
         let sealed = if buffers.may_lend() {
             let mut buffer = buffers.take();
-            let memory = buffer.writable().expect("nobody reads from one that is taken");
+            let memory = buffer.writable().expect("a taken buffer is not shared");
             let filled = seal_into(tls, &mut self.unsealed, most, memory);
             let sealed = filled.map(|filled| buffer.lend().slice(..filled));
             buffers.put_back(buffer);
             sealed
         } else {
-            // The others wait for clients that are slow to take what is in them.
+            // Slow clients hold all the shared buffers, so allocate.
             seal(tls, &mut self.unsealed)
         };
         let is_sound = sealed.is_some();
@@ -115,7 +115,7 @@ impl Driver {
         is_sound
     }
 
-    /// Closes the connection when all that is outgoing is sent.
+    /// Drops the remaining requests, and closes the connection once the send queue is empty.
     fn end(&mut self, why: String) {
         self.requests.clear();
         self.note_requests();

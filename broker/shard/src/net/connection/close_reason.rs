@@ -1,29 +1,28 @@
-//! Why connections end, in words for the log.
+//! The reasons for closing a connection, and their log messages.
 
 use std::fmt;
 
 use crate::net::frames::Garbage;
 
-/// Why a connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The client has closed.
+    /// The client closed the connection.
     EndOfStream,
-    /// The socket failed.
     Failed(std::io::ErrorKind),
-    /// What came in is no request.
+    /// The input is not a valid request frame.
     Garbage(Garbage),
-    /// A handler asked for it.
+    /// A handler rejected a request, or TLS failed.
     Refused(String),
-    /// The client's certificate is not accepted; [`Services`](crate::net::Services) have been told.
+    /// The client's certificate was rejected, which has already been reported to
+    /// [`Services`](crate::net::Services).
     NotLetIn(String),
     /// Idle for longer than `connections.max.idle.ms`.
     Idle,
-    /// Stuck inside a request, or not taking answers.
+    /// The client stopped in the middle of a request, or does not read its responses.
     Stalled,
-    /// The broker stops; requests in progress are finished first.
+    /// The broker is shutting down. Requests in flight complete first.
     Stopping,
-    /// The broker stops and has waited long enough.
+    /// The shutdown timeout has expired.
     Abandoned,
 }
 

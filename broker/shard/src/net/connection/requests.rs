@@ -1,4 +1,4 @@
-//! Requests are received, and begun as soon as they are whole.
+//! Receives requests, and starts each as soon as its frame is complete.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,21 +12,22 @@ use super::{CloseReason, Driver, Request, RequestState};
 use crate::net::frames::{FRAME_BYTES_MIN, FrameLengths, Input, Step};
 use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffer};
 
-/// After a frame of at least this size, the next receive into the shared buffer is short, so that little of a large frame is copied.
+/// After a frame of at least this size, the next receive into the shared buffer is short, so that little of a
+/// large frame is copied.
 const LARGE_FRAME_BYTES: usize = 32 * 1024;
 const SHORT_RECEIVE_BYTES: usize = 4096;
 
-/// PLAIN's shortest message.
+/// The size of the shortest SASL PLAIN message.
 const LOGIN_BYTES_MIN: usize = 4;
 
-/// What one attempt to receive came to.
+/// The result of one read attempt.
 enum Received {
     Something,
     NothingNow,
 }
 
 impl Driver {
-    /// Receives once and begins the requests that are whole; says whether anything moved.
+    /// Reads once and starts the complete requests. Returns whether it made progress.
     pub(super) fn poll_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         if let Some(permit) = &mut self.awaited_budget {
             let Poll::Ready(permit) = permit.as_mut().poll(cx) else { return Ok(false) };
@@ -71,7 +72,7 @@ impl Driver {
         }
     }
 
-    /// Receives into a buffer of the shard's, or waits for input there, which holds no buffer while it waits.
+    /// Receives into one of the shard's shared buffers. No buffer is held while waiting for input.
     fn poll_shared(&mut self, cx: &mut Context<'_>) -> Result<Received, CloseReason> {
         let mut buffer = self.net.receive_buffers.take();
         let result = self.poll_buffer(cx, &mut buffer);
@@ -85,8 +86,8 @@ impl Driver {
         buffer: &mut SharedBuffer,
     ) -> Result<Received, CloseReason> {
         let carry = self.reader.take_carry();
-        assert!(carry.len() < LENGTH_BYTES, "anything more is looked at before receiving");
-        let memory = buffer.writable().expect("nobody reads from one that is taken");
+        assert!(carry.len() < LENGTH_BYTES, "longer carry is parsed before receiving");
+        let memory = buffer.writable().expect("a taken buffer is not shared");
         memory[..carry.len()].copy_from_slice(&carry);
         let limit = if self.last_frame_was_large { SHORT_RECEIVE_BYTES } else { RECEIVE_BUFFER_BYTES };
         self.net.counters.receives.increment();
@@ -95,7 +96,7 @@ impl Driver {
             Poll::Ready(Ok(received)) => {
                 self.note_received(received);
                 let filled = carry.len() + received;
-                // What is copied waits if there is no memory.
+                // Lent frames bypass the budget, so copy them when it is low: copies wait for memory.
                 let may_stay =
                     self.net.receive_buffers.may_lend() && self.net.budget.has(RECEIVE_BUFFER_BYTES);
                 self.begin_requests(match may_stay {
@@ -112,7 +113,8 @@ impl Driver {
         }
     }
 
-    /// Receives where there is TLS: into one buffer of the shard's, and opens it into another one, or into that of a frame that has begun.
+    /// Receives ciphertext into one shared buffer, and decrypts it into another, or into the buffer of a
+    /// partial frame.
     fn poll_sealed(&mut self, cx: &mut Context<'_>) -> Result<Received, CloseReason> {
         let mut sealed = self.net.receive_buffers.take();
         let mut opened = self.net.receive_buffers.take();
@@ -128,8 +130,8 @@ impl Driver {
         sealed: &mut SharedBuffer,
         opened: &mut SharedBuffer,
     ) -> Result<Received, CloseReason> {
-        let tls = self.tls.as_mut().expect("the caller has looked");
-        let sealed = sealed.writable().expect("nobody reads from one that is taken");
+        let tls = self.tls.as_mut().expect("checked by the caller");
+        let sealed = sealed.writable().expect("a taken buffer is not shared");
         let limit = tls.receive_limit(RECEIVE_BUFFER_BYTES - LENGTH_BYTES);
         self.net.counters.receives.increment();
         let received = match Pin::new(&mut self.stream).poll_read(cx, &mut sealed[..limit]) {
@@ -139,8 +141,8 @@ impl Driver {
             Poll::Pending => return Ok(Received::NothingNow),
         };
         let carry = self.reader.take_carry();
-        assert!(carry.len() < LENGTH_BYTES, "anything more is looked at before receiving");
-        let memory = opened.writable().expect("nobody reads from one that is taken");
+        assert!(carry.len() < LENGTH_BYTES, "longer carry is parsed before receiving");
+        let memory = opened.writable().expect("a taken buffer is not shared");
         memory[..carry.len()].copy_from_slice(&carry);
         let was_handshaking = tls.is_handshaking();
         let mut filled = carry.len();
@@ -193,7 +195,7 @@ impl Driver {
         self.connection.progress_ms.set(self.net.now_ms());
     }
 
-    /// Begins every request that is whole in `input` as long as that is allowed, and keeps the rest.
+    /// Starts the complete requests in `input` until reading is suspended, and saves the remaining input.
     fn begin_requests(&mut self, mut input: Input<'_>) -> Result<(), CloseReason> {
         let begun = self.begin_whole_requests(&mut input);
         if begun.is_ok() && !input.is_empty() {
@@ -208,7 +210,7 @@ impl Driver {
             let limits = &self.net.limits;
             let lengths = match self.connection.is_let_in.get() {
                 true => FrameLengths { least: FRAME_BYTES_MIN, most: limits.frame_bytes_max },
-                // A login's messages may come without the headers of requests.
+                // Raw SASL tokens have no request header.
                 false => FrameLengths { least: LOGIN_BYTES_MIN, most: limits.login_frame_bytes_max },
             };
             let step = self.reader.step(input, lengths, &self.net.budget);

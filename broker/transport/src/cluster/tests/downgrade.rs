@@ -53,11 +53,11 @@ fn forward(from: &StdStream, to: &StdStream) {
     });
 }
 
-/// A node of an earlier release that closes a TLS handshake, and then takes one link in clear text.
+/// A node of an earlier release, which closes a TLS handshake and then accepts one plaintext link.
 fn earlier_release() -> HostPort {
     let (listener, address) = listener_on_other_host();
     thread::spawn(move || {
-        let (mut tls, _) = listener.accept().expect("somebody dials");
+        let (mut tls, _) = listener.accept().expect("a connection");
         tls.read_exact(&mut [0; OPENING_BYTES]).expect("a ClientHello");
         drop(tls);
         silent_acceptor(listener)

@@ -1,4 +1,4 @@
-//! Both sides of a session in memory, whatever the pieces in which bytes arrive.
+//! In-memory tests of TLS sessions, with arbitrary fragmentation of the input.
 
 use bytes::Bytes;
 use kafka_tls::session::RECORD_BYTES_MAX;
@@ -7,21 +7,21 @@ use rustls::client::UnbufferedClientConnection;
 use super::*;
 use crate::cluster::cipher::LinkKeys;
 
-/// As much is received at once as the shard's buffers take.
+/// The maximum size of one read, as with the shard's buffers.
 const ROOM: usize = 64 * 1024;
 
 fn agreed() -> (Tls, Session<UnbufferedClientConnection>) {
     let (mut server, mut client) = LinkKeys::new().expect("a key").sessions();
     let mut to_client = Vec::new();
     while server.is_handshaking() || client.is_handshaking() {
-        let mut to_server = client.open(&mut to_client, |_| ()).expect("an answer").reply;
-        to_client = server.open(&mut to_server, |_| ()).expect("an answer").reply;
+        let mut to_server = client.open(&mut to_client, |_| ()).expect("a valid handshake").reply;
+        to_client = server.open(&mut to_server, |_| ()).expect("a valid handshake").reply;
     }
     assert_eq!(client.open(&mut to_client, |_| ()).expect("nothing is wrong"), Opened::default());
     (server, client)
 }
 
-/// The records of all answers, one behind the other.
+/// Encrypts all responses and concatenates the records.
 fn sealed(server: &mut Tls, mut answers: Outgoing) -> Vec<u8> {
     let mut all = Vec::new();
     while answers.bytes() > 0 {
@@ -34,7 +34,7 @@ fn sealed(server: &mut Tls, mut answers: Outgoing) -> Vec<u8> {
     all
 }
 
-/// Numbers that are the same in each run.
+/// A deterministic pseudorandom generator.
 struct Numbers(u64);
 
 impl Numbers {
@@ -43,7 +43,7 @@ impl Numbers {
         (self.0 >> 33) as usize % limit
     }
 
-    /// Some are small, some about as long as a record, some longer than what is sealed at once.
+    /// Returns a length that is tiny, up to about one TLS record, or up to two encryption chunks.
     fn length(&mut self) -> usize {
         let limit = [40, 17_000, 140_000][self.below(3)];
         self.below(limit)
@@ -67,7 +67,7 @@ fn content_arrives_in_whatever_pieces() {
             let (received, later) = rest.split_at_mut(length);
             let before = arrived.len();
             let opened = client.open(received, |piece| arrived.extend_from_slice(piece));
-            assert_eq!(opened.expect("sound records").bytes, arrived.len() - before);
+            assert_eq!(opened.expect("valid records").bytes, arrived.len() - before);
             assert!(client.kept_bytes() < RECORD_BYTES_MAX, "seed {seed}");
             rest = later;
         }
@@ -83,9 +83,9 @@ fn a_changed_byte_ends_the_session_and_the_other_side_is_told() {
     answers.push([Bytes::from_static(b"an answer")]);
     let mut sealed = sealed(&mut server, answers);
     *sealed.last_mut().expect("a record") ^= 1;
-    let broken = client.open(&mut sealed, |_| ()).expect_err("it is not what was sent");
+    let broken = client.open(&mut sealed, |_| ()).expect_err("the record is corrupt");
     assert!(broken.reason().contains("TLS"), "{}", broken.reason());
     let mut alert = broken.alert;
-    let error = server.open(&mut alert, |_| ()).expect_err("the client has said so").error;
+    let error = server.open(&mut alert, |_| ()).expect_err("the client sent an alert").error;
     assert!(matches!(error, Error::AlertReceived(_)), "{error}");
 }
