@@ -1,7 +1,8 @@
-//! The stateful parts of a broker: the I/O shells around the state machines of `coord` and the logs of `storage`.
+//! The stateful parts of a broker: the I/O shells around the state machines of `coord` and the logs of
+//! `storage`.
 //!
-//! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the simulator implement.
-//! A module uses only those listed before it:
+//! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the
+//! simulator implement. A module uses only those listed before it:
 //!
 //! - `metrics`: a shard's counters;
 //! - `rejections`: rejections of batches, and of the batches pipelined behind them;

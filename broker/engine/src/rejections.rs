@@ -1,13 +1,17 @@
-//! Extends a retriable rejection to the batches that an idempotent producer has in flight behind the rejected one.
+//! Extends a retriable rejection to the batches that an idempotent producer has in flight behind the rejected
+//! one.
 //!
-//! The cause of a rejection, such as a leader change, may end between two pipelined requests. The second batch would then leave a sequence gap:
+//! The cause of a rejection, such as a leader change, may end between two pipelined requests. The second
+//! batch would then leave a sequence gap:
 //!
-//! - If the log does not know the producer, it accepts any sequence number, and the first batch can never be appended. librdkafka reports that batch
-//!   as delivered, because its successor was.
-//! - Otherwise the error is OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka bumps its epoch, so that its retries to other partitions become duplicates.
+//! - If the log does not know the producer, it accepts any sequence number, and the first batch can never be
+//!   appended. librdkafka reports that batch as delivered, because its successor was.
+//! - Otherwise the error is OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka bumps its epoch, so that its retries to
+//!   other partitions become duplicates.
 //!
-//! A producer retries from its oldest unacknowledged batch, and such a retry always passes. So a real gap is still reported, and a producer whose
-//! rejected batch was accepted by another broker is delayed by one retry at most.
+//! A producer retries from its oldest unacknowledged batch, and such a retry always passes. So a real gap is
+//! still reported, and a producer whose rejected batch was accepted by another broker is delayed by one retry
+//! at most.
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -18,7 +22,7 @@ use protocol::ErrorCode;
 use protocol::records::{BatchView, RecordError, sequence_after};
 use storage::MonotonicMs;
 
-/// Why a batch was refused.
+/// Why a batch was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendFailure {
     /// The error code of the response.
@@ -35,20 +39,21 @@ impl AppendFailure {
         Self { code, message: None, record_errors: Vec::new() }
     }
 
-    /// A failure with an explanation.
     pub fn explained(code: ErrorCode, message: impl ToString) -> Self {
         Self { message: Some(message.to_string()), ..Self::new(code) }
     }
 }
 
-/// About 1 MiB. When a stripe is full, it keeps the newer half.
+/// The limit per stripe, about 1 MiB. A full stripe keeps its newer half.
 const ENTRIES_MAX: usize = 28_000;
-/// Clients give up a request after 30 to 60 s by default.
+/// Clients time out a request after 30 to 60 s by default.
 const RETENTION_MS: i64 = 60_000;
 
-/// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass in the order of their connection.
+/// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass
+/// in the order of their connection.
 ///
-/// The shards share it, because connections and replicas move between them. Without a recent rejection, a batch takes no lock.
+/// The shards share it, because connections and replicas move between them. Without a recent rejection, a
+/// batch takes no lock.
 #[derive(Debug)]
 pub struct Rejections {
     stripes: Vec<Mutex<Stripe>>,
@@ -59,7 +64,7 @@ pub struct Rejections {
 
 #[derive(Debug, Default)]
 struct Stripe {
-    /// By a hash of partition, producer id and epoch, since a topic name may be of any length.
+    /// Keyed by a hash of partition, producer id and epoch, since a topic name may be of any length.
     entries: AHashMap<u64, Rejection>,
     last_serial: usize,
 }
@@ -72,9 +77,10 @@ impl Default for Rejections {
 
 #[derive(Debug, Clone, Copy)]
 struct Rejection {
-    /// Of the batch that was rejected last.
+    /// The base sequence of the most recently rejected batch.
     base_sequence: i32,
-    /// After the highest rejected batch. That may be another one: the Java client retries while later batches are in flight.
+    /// The sequence after the highest rejected batch. That need not be the most recent one: the Java client
+    /// retries while later batches are in flight.
     next_sequence: i32,
     code: ErrorCode,
     serial: usize,
@@ -147,7 +153,7 @@ impl Rejections {
             return None;
         }
         if now().0 >= expires_at_ms {
-            // All locks first, so that no new entry is dropped.
+            // Take all locks first, so that no new entry is dropped.
             let stripes: Vec<_> = (0..self.stripes.len() as u64).map(|index| self.stripe(index)).collect();
             if self
                 .expires_at_ms
@@ -178,7 +184,7 @@ impl Rejections {
         self.expires_at_ms.fetch_max(now.0 + RETENTION_MS, Ordering::Relaxed);
     }
 
-    /// `None` unless the batch, which is not validated yet, is idempotent.
+    /// Returns the batch's key and header; `None` unless it is idempotent. The batch is not validated yet.
     fn identify<'a>(&self, partition: impl Hash, records: &'a [u8]) -> Option<(u64, BatchView<'a>)> {
         let batch = BatchView::parse(records).ok().filter(BatchView::has_producer_id)?;
         let stream = (partition, batch.producer_id(), batch.producer_epoch());

@@ -1,11 +1,13 @@
-//! The active controller: commands in, records out, one after the other.
+//! The active controller, which turns commands into metadata records, one at a time.
 //!
-//! It decides on an image of its own that is ahead of everybody else's: a command is decided on top of all that were decided before, also of those whose
-//! entries are not committed yet. The journal writes what has gathered while it was writing, so a burst of commands shares a sync. Answers (refusals
-//! too, because they may follow from a change that is not committed yet) are given when everything is committed that was decided up to them.
+//! It decides against its own image, which includes uncommitted entries, so each command sees the effects of
+//! all earlier ones. Entries that accumulate during a journal write share the next fsync. A response waits
+//! until all entries up to its command are committed. That includes rejections, which may depend on an
+//! uncommitted change.
 //!
-//! Who is deposed drops that image and all that is under way: the entries may still be committed by the next controller, or never, and the answer
-//! to who waits is that this is not the controller. Whoever takes office begins with everything that is committed.
+//! On losing leadership, the controller discards its image and fails pending commands with `NotActive`. The
+//! next controller may or may not commit their entries. A new active controller starts from the committed
+//! state.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -25,7 +27,7 @@ use super::watched::Watched;
 
 const LOGGER: &str = "broker::controller::active";
 
-/// The way to the controller from its own shard.
+/// This node's controller, active or standby. Lives on shard 0.
 pub struct Controller<H: ControllerHost> {
     /// Weak because the shard owns the controller.
     shard: Weak<H>,
@@ -34,23 +36,23 @@ pub struct Controller<H: ControllerHost> {
     is_active: Watched<bool>,
 }
 
-/// What the active controller has and nobody else.
+/// State that exists only while the controller is active.
 struct Office {
     term: u64,
-    /// After everything that was decided.
+    /// Includes all proposed entries, committed or not.
     image: MetadataImage,
-    /// The last entry that was decided.
+    /// The position of the last entry in `image`.
     last: LogPosition,
     sessions: BrokerSessions,
-    /// Whether an entry has this controller's tenure.
+    /// Whether this controller has proposed its `Tenures` record.
     has_tenure: bool,
 }
 
-/// What was decided, and the entry with which it is committed.
+/// A command's result, and the index of the entry that committed it.
 pub type Committed<R> = (R, u64);
 
 impl<H: ControllerHost> Controller<H> {
-    /// A controller that is not active yet.
+    /// Creates a standby controller.
     pub fn new(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) -> Controller<H> {
         Controller {
             shard: Rc::downgrade(shard),
@@ -64,7 +66,7 @@ impl<H: ControllerHost> Controller<H> {
         self.shard.upgrade().expect("the shard owns the controller")
     }
 
-    /// Becomes the active controller of a term; `image` is after everything that is committed.
+    /// Becomes the active controller for `term`. `image` must include all committed entries.
     pub(super) fn take_office(&self, term: u64, image: MetadataImage) {
         let last = self.quorum.applied();
         let shard = self.shard();
@@ -76,7 +78,7 @@ impl<H: ControllerHost> Controller<H> {
         super::duties::begin(&shard, term);
     }
 
-    /// Decides nothing any more.
+    /// Returns to standby and discards the uncommitted state.
     pub(super) fn leave_office(&self) {
         if self.office.take().is_some() {
             self.is_active.set(false);
@@ -84,30 +86,30 @@ impl<H: ControllerHost> Controller<H> {
         }
     }
 
-    /// The term in which it is active.
+    /// The current term, if this controller is active.
     pub fn term(&self) -> Option<u64> {
         let office = self.office.borrow();
         office.as_ref().map(|office| office.term).filter(|term| self.quorum.office() == Some(*term))
     }
 
-    /// Waits until it is active.
     pub async fn active(&self) {
         self.is_active.wait_for(|is_active| is_active).await;
     }
 
-    /// Looks at what was decided; none if it is not active.
+    /// Calls the closure with the controller's image, including uncommitted entries, and the broker sessions.
+    /// Returns `None` if the controller is not active.
     pub fn look<R>(&self, look: impl FnOnce(&MetadataImage, &mut BrokerSessions) -> R) -> Option<R> {
         self.term()?;
         let mut office = self.office.borrow_mut();
         office.as_mut().map(|office| look(&office.image, &mut office.sessions))
     }
 
-    /// A heartbeat of a broker has come.
     pub fn heard(&self, broker: BrokerId, broker_epoch: i64) {
         self.look(|image, sessions| sessions.heard_from(image, broker, broker_epoch, self.shard().now_ms()));
     }
 
-    /// Decides, and answers when that is committed, with the entry's index. The command is carried out whether or not the answer is awaited.
+    /// Runs a command. The future resolves with its result and entry index once that entry is committed. The
+    /// command takes effect even if the future is dropped.
     pub fn commit<R, F>(
         &self,
         decide: F,
@@ -139,7 +141,8 @@ impl<H: ControllerHost> Controller<H> {
         })
     }
 
-    /// Decides, and proposes what follows; with the entry after which the outcome may be told.
+    /// Runs `decide` and proposes its records. Returns the outcome, and the position that must be committed
+    /// before the outcome is reported.
     fn decide<R>(
         &self,
         decide: impl FnOnce(&MetadataImage, &mut DecideContext<'_>) -> Result<Decision<R>, CoordError>,
@@ -166,7 +169,7 @@ impl<H: ControllerHost> Controller<H> {
             let position = self.quorum.propose(encode_entry(&decision.records))?;
             (office.last, office.has_tenure) = (position, has_lineage);
             if let Err(error) = office.image.replay_all(&decision.records) {
-                // What is proposed cannot be taken back, and no node could replay it.
+                // The proposal cannot be withdrawn, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());
                 fail(&*shard, &error);
                 return Err(error);

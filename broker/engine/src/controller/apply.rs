@@ -1,7 +1,8 @@
-//! What is committed reaches this node's shards, in order, by one task on shard 0.
+//! The task on shard 0 that applies committed entries to this node's shards, in order.
 //!
-//! It goes through three stages. While the node loads, entries change the image of shard 0 alone, which the other shards take a copy of. Then the shards open
-//! their logs, and nothing is published until all have. From then on every entry goes to all shards before the next one does.
+//! Startup has three stages. While the node loads, entries update only the image of shard 0, which the other
+//! shards then copy. While the shards open their logs, nothing is published. After that, each batch of
+//! entries reaches all shards before the next one is sent.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -19,23 +20,23 @@ use super::watched::Watched;
 use super::{ControllerError, publish};
 use crate::metadata::backlog::{Batch, Committed};
 
-/// How far the node is.
+/// The lifecycle stage of the node, which determines where entries are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Only shard 0 follows.
+    /// Entries are applied only to the image of shard 0.
     Loading,
-    /// The shards have their image, and open their logs by it.
+    /// The shards open the logs in their image. No entries are applied.
     Opening,
-    /// All shards follow.
+    /// Entries are applied to all shards.
     Open,
     /// The shards are being shut down.
     Closing,
 }
 
-/// How far this node's shards have come; lives on shard 0.
+/// The progress of this node's shards in applying the metadata log. Lives on shard 0.
 pub struct Applied {
     stage: Cell<Stage>,
-    /// The last entry that all shards have; while loading, that shard 0 has.
+    /// The last entry that all shards have applied; while loading, the last that shard 0 has applied.
     index: Watched<u64>,
     is_busy: Watched<bool>,
 }
@@ -47,35 +48,34 @@ impl Default for Applied {
 }
 
 impl Applied {
-    /// How far the node is.
     pub fn stage(&self) -> Stage {
         self.stage.get()
     }
 
-    /// The next stage has begun.
+    /// Enters `stage` and wakes the apply task.
     pub fn enter<H: ControllerHost>(&self, stage: Stage, quorum: &Quorum<H>) {
         self.stage.set(stage);
         quorum.news.notify_one();
     }
 
-    /// The last entry that all shards have.
+    /// The last entry that all shards have applied.
     pub fn index(&self) -> u64 {
         self.index.get()
     }
 
-    /// Waits until all shards have the entry.
+    /// Waits until all shards have applied the entry at `index`.
     pub fn reach(&self, index: u64) -> impl Future<Output = ()> + use<> {
         self.index.wait_for(move |reached| reached >= index).map(drop)
     }
 
-    /// Publishes nothing any more; returns when what is under way is done.
+    /// Stops publishing, and waits for the batch in progress.
     pub async fn close<H: ControllerHost>(&self, quorum: &Quorum<H>) {
         self.enter(Stage::Closing, quorum);
         self.is_busy.wait_for(|is_busy| !is_busy).await;
     }
 }
 
-/// Follows the quorum for ever, or until something fails.
+/// Applies committed entries and follows leadership changes. Returns only on failure.
 pub async fn run<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) -> Result<(), ControllerError> {
     let applied = &shard.metadata().applied;
     loop {
@@ -105,7 +105,7 @@ pub async fn run<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) -> Resu
     }
 }
 
-/// The active controller begins with everything that is committed, whether or not the shards have it.
+/// Activates the controller with all committed entries, including those that the shards have not applied yet.
 fn take_office<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
@@ -129,7 +129,7 @@ fn take_office<H: ControllerHost>(
     Ok(())
 }
 
-/// Shard 0 follows by itself.
+/// Applies the backlog to the image of shard 0 only. Returns the index of the last entry.
 fn take_alone<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>) -> Result<Option<u64>, ControllerError> {
     let mut last = None;
     while let Some(committed) = quorum.take_committed() {
@@ -139,7 +139,7 @@ fn take_alone<H: ControllerHost>(shard: &Rc<H>, quorum: &Quorum<H>) -> Result<Op
     Ok(last)
 }
 
-/// All shards take what is there, up to a limit; the index of the last entry.
+/// Applies the next batch of the backlog to all shards. Returns the index of its last entry.
 async fn publish_some<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Quorum<H>,
@@ -148,7 +148,7 @@ async fn publish_some<H: ControllerHost>(
     if shard.controller_config().is_broker
         && recoveries_before(last) > recoveries_before(shard.metadata().applied.index())
     {
-        // Only a start can set aside the partitions that the recovered metadata lacks.
+        // Partitions that the recovered metadata lacks can be quarantined only at startup.
         return Err(ControllerError::Failed(
             "the metadata quorum was recovered; restart this broker".to_owned(),
         ));
@@ -164,7 +164,7 @@ async fn publish_some<H: ControllerHost>(
     Ok(Some(last))
 }
 
-/// A snapshot has to be the state after the last committed entry, neither more nor less.
+/// A snapshot must be exactly the state after the last committed entry.
 fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
     let is_exact = quorum.backlog().is_empty() && shard.metadata().applied.index() == quorum.applied().index;
     if is_exact && quorum.wants_snapshot() {

@@ -1,4 +1,5 @@
-//! Decides whether a starting node founds a metadata quorum or joins one, and checks the configured voters against its log.
+//! Decides whether a starting node bootstraps a metadata quorum or joins one, and checks the configured
+//! voters against its log.
 
 use std::rc::Rc;
 
@@ -12,7 +13,8 @@ use crate::node::Error;
 
 const LOGGER: &str = "broker::controller::start";
 
-/// The cluster that a node without a metadata log joins; `None` if it may found one. A directory with partitions never does.
+/// The cluster that a node without a metadata log joins; `None` if it may bootstrap one. A node that has
+/// partitions never bootstraps.
 pub(super) async fn find_cluster<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,
@@ -58,7 +60,8 @@ pub(super) fn has_other_voters(shard: &impl ControllerHost) -> bool {
     shard.controller_config().voters.iter().any(|voter| *voter != shard.broker_id())
 }
 
-/// Who begins a new quorum: the voters, all in the same way; nobody else.
+/// The voters with which this node would bootstrap a quorum, sorted so that all of them write the same log.
+/// Empty if this node is not a voter.
 pub(super) fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
     let voters = &shard.controller_config().voters;
     if voters.is_empty() {
@@ -72,7 +75,8 @@ pub(super) fn first_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
     ids
 }
 
-/// The journal knows who belongs to the quorum; the configuration only says where they are.
+/// Checks the configured voters against those in the metadata log. The log defines the membership; the
+/// configuration only supplies addresses.
 pub(super) async fn check_members<H: ControllerHost>(
     shard: &Rc<H>,
     mut voters: Vec<BrokerId>,
@@ -84,7 +88,7 @@ pub(super) async fn check_members<H: ControllerHost>(
     if voters.is_empty() || configured.is_empty() || voters == configured {
         return Ok(());
     }
-    // Neighbours begin with one voter and become more by themselves.
+    // An automatically formed local cluster starts with one voter and adds the others itself.
     if configured == [me] && !shard.controller_config().has_local_peers {
         return Err(Error::Unsuitable(format!(
             "the data directory {} belongs to a metadata quorum of node {}, but controller_quorum_voters lists {}: a \
@@ -95,7 +99,7 @@ pub(super) async fn check_members<H: ControllerHost>(
             names(&configured)
         )));
     }
-    // It was standalone, and the others are meant to join it.
+    // The node was standalone, and the other voters are expected to join it.
     if voters == [me]
         && let Some(other) = rejoin::foreign_voter(shard, &configured).await
     {

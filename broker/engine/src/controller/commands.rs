@@ -1,4 +1,5 @@
-//! What handlers on any shard ask of the controller: each command crosses to shard 0 and comes back when all shards know.
+//! Controller commands for handlers on any shard. A command runs on shard 0, and returns once all shards have
+//! applied its records.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -50,7 +51,8 @@ const ALTER_PARTITION_VERSION: i16 = 3;
 const REPORT_REPLICAS_VERSION: i16 = 0;
 const SET_REPLICA_DIRECTORY_VERSION: i16 = 0;
 
-/// Has this node decide, if it is the active controller; answers when the decision is committed and all shards of this node know it.
+/// Runs a command on this node, which must be the active controller. Returns once the decision is committed
+/// and all local shards have applied it.
 pub async fn submit<H: ControllerHost, R: Send + 'static>(
     shard: &Rc<H>,
     decide: impl FnOnce(&MetadataImage, &mut DecideContext<'_>) -> Result<Decision<R>, CoordError>
@@ -80,7 +82,7 @@ pub async fn submit_view<H: ControllerHost, R: Send + 'static>(
     submit(shard, move |image, _| decide(ClusterView { image, defaults: &defaults, planted })).await
 }
 
-/// Waits until all shards of this node know the entry.
+/// Waits until all shards of this node have applied the entry at `index`.
 async fn reach<H: ControllerHost>(shard: &Rc<H>, index: u64) {
     shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| shard.metadata().applied.reach(index)).await;
 }
@@ -95,7 +97,7 @@ fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules
     }
 }
 
-/// Creates topics, or only checks that they could be; an outcome for each name.
+/// Creates or validates topics. Returns one result per name.
 pub async fn create_topics<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
@@ -111,10 +113,10 @@ pub async fn create_topics<H: ControllerHost + DataHost>(
     submit(shard, move |image, context| decide_create_topics(image, &topics, options, context)).await
 }
 
-/// A topic that was created, by the number of its partitions, or what a client is told instead.
+/// A topic's name, with its partition count or the error for the client.
 pub type Creation = (String, Result<i32, (ErrorCode, String)>);
 
-/// Creates topics wherever the active controller is: what this broker wants of itself.
+/// Creates topics on this broker's own behalf, on whichever node is the active controller.
 pub async fn create_topics_anywhere<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
@@ -157,7 +159,7 @@ async fn create_topics_at_controller<H: ControllerHost>(
 }
 
 /// Waits until all shards of this node have applied all metadata that was committed before the call.
-/// It looks for the active controller for `patience`.
+/// `timeout` limits the search for the active controller.
 pub async fn sync_metadata<H: ControllerHost>(
     shard: &Rc<H>,
     patience: Duration,
@@ -165,7 +167,8 @@ pub async fn sync_metadata<H: ControllerHost>(
     if shard.controller_config().is_standalone() {
         return submit(shard, |_, _| Ok(Decision::unchanged(()))).await;
     }
-    // Controllers of all releases accept an empty request. Those of 0.2 and earlier return their applied index without a quorum round.
+    // Controllers of all releases accept an empty request. Those of 0.2 and earlier return their applied
+    // index without a quorum round.
     create_topics_at_controller(shard, &[], patience).await.map(drop)
 }
 
@@ -184,8 +187,8 @@ fn creatable(topic: &NewTopic) -> CreatableTopic<'_> {
     }
 }
 
-/// Creates topics that a client has asked for in passing; returns what clients are told of those that could not be created. One that somebody else
-/// has created meanwhile is as good as created.
+/// Auto-creates topics, and returns the error codes of those that failed. A topic that was created
+/// concurrently counts as a success.
 pub async fn auto_create<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
@@ -209,7 +212,7 @@ pub async fn auto_create<H: ControllerHost + DataHost>(
     failures
 }
 
-/// Deletes topics; an outcome for each selector.
+/// Deletes topics. Returns one result per selector.
 pub async fn delete_topics<H: ControllerHost>(
     shard: &Rc<H>,
     selectors: Vec<TopicSelector>,
@@ -217,7 +220,7 @@ pub async fn delete_topics<H: ControllerHost>(
     submit(shard, move |image, _| Ok(decide_delete_topics(image, &selectors))).await
 }
 
-/// Adds partitions to topics, or only checks that they could be; an outcome for each topic.
+/// Adds partitions to topics, or only validates the request. Returns one result per topic.
 pub async fn create_partitions<H: ControllerHost>(
     shard: &Rc<H>,
     commands: Vec<CreatePartitions>,
@@ -229,7 +232,7 @@ pub async fn create_partitions<H: ControllerHost>(
     submit(shard, decide).await
 }
 
-/// Changes configs of topics, brokers and groups, or only checks; an outcome for each resource.
+/// Alters or validates configs of topics, brokers and groups. Returns one result per resource.
 pub async fn alter_configs<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     resources: Vec<AlterConfigs>,
@@ -244,7 +247,7 @@ pub async fn alter_configs<H: ControllerHost + DataHost>(
     submit_view(shard, move |view| Ok(decide_alter_configs(view, &resources, &rules, validate_only))).await
 }
 
-/// Changes the levels of features, or only checks.
+/// Updates or validates feature levels.
 pub async fn update_features<H: ControllerHost>(
     shard: &Rc<H>,
     updates: Vec<FeatureUpdate>,
@@ -266,7 +269,7 @@ pub async fn update_features<H: ControllerHost>(
     submit(shard, move |image, _| decide_update_features(image, &updates, controller, validate_only)).await
 }
 
-/// Adds entries to access control lists; an outcome for each, in their order.
+/// Creates ACLs. Returns one result per entry, in order.
 pub async fn create_acls<H: ControllerHost>(
     shard: &Rc<H>,
     entries: Vec<Result<AclBinding, CoordError>>,
@@ -274,7 +277,7 @@ pub async fn create_acls<H: ControllerHost>(
     submit(shard, move |image, _| decide_create_acls(image, entries)).await
 }
 
-/// Removes the entries that filters find; those of each filter, in their order.
+/// Deletes the matching ACLs. Returns the deleted entries of each filter, in order.
 pub async fn delete_acls<H: ControllerHost>(
     shard: &Rc<H>,
     filters: Vec<AclFilter>,
@@ -282,7 +285,7 @@ pub async fn delete_acls<H: ControllerHost>(
     submit(shard, move |image, _| Ok(decide_delete_acls(image, &filters))).await
 }
 
-/// Changes passwords; an outcome for each user.
+/// Alters SCRAM credentials. Returns one result per user.
 pub async fn alter_credentials<H: ControllerHost>(
     shard: &Rc<H>,
     changes: Vec<AlterCredential>,
@@ -290,7 +293,7 @@ pub async fn alter_credentials<H: ControllerHost>(
     submit(shard, move |image, _| decide_alter_credentials(image, changes)).await
 }
 
-/// Changes quotas, or only checks; an outcome for each entity, in their order.
+/// Alters or validates client quotas. Returns one result per entity, in order.
 pub async fn alter_quotas<H: ControllerHost>(
     shard: &Rc<H>,
     commands: Vec<AlterQuotas>,
@@ -307,7 +310,7 @@ pub async fn create_token<H: ControllerHost>(
     submit(shard, move |image, _| decide_create_token(image, token)).await
 }
 
-/// Changes a delegation token for somebody; until when it is good then.
+/// Renews or expires a delegation token on behalf of `requester`. Returns its new expiry time.
 pub async fn alter_token<H: ControllerHost>(
     shard: &Rc<H>,
     id: String,
@@ -318,7 +321,7 @@ pub async fn alter_token<H: ControllerHost>(
     submit(shard, move |image, _| decide_alter_token(image, &id, &by, change, now_ms)).await
 }
 
-/// Elects leaders for partitions, by the names of their topics; an outcome for each, in their order.
+/// Elects leaders. Returns one result per partition, in order.
 pub async fn elect_leaders<H: ControllerHost>(
     shard: &Rc<H>,
     partitions: Vec<(String, PartitionId)>,
@@ -327,7 +330,7 @@ pub async fn elect_leaders<H: ControllerHost>(
     submit_view(shard, move |view| Ok(decide_elect_leaders(view, &partitions, election))).await
 }
 
-/// Starts, changes or calls off reassignments of partitions, by the names of their topics; an outcome for each, in their order.
+/// Starts, changes or cancels reassignments. Returns one result per partition, in order.
 pub async fn reassign_partitions<H: ControllerHost>(
     shard: &Rc<H>,
     reassignments: Vec<(String, PartitionId, Reassignment)>,
@@ -346,7 +349,7 @@ pub async fn reassign_partitions<H: ControllerHost>(
     .await
 }
 
-/// Removes the registration of a broker that is gone for good.
+/// Removes the registration of a decommissioned broker.
 pub async fn unregister_broker<H: ControllerHost>(
     shard: &Rc<H>,
     broker: BrokerId,
@@ -358,7 +361,7 @@ pub async fn unregister_broker<H: ControllerHost>(
             let Some(quorum) = quorum.filter(|quorum| quorum.members().learners.contains(&broker)) else {
                 return;
             };
-            // It would be sent the log for ever. If this fails, that is all the harm.
+            // Otherwise the leader would keep sending it the log. A failure has no other effect.
             if let Err(error) = quorum.change_members(MemberChange::Remove(broker)).await {
                 broker_log::info!(broker = broker.0, %error, "cannot remove an unregistered broker from the quorum's observers");
             }
@@ -368,7 +371,7 @@ pub async fn unregister_broker<H: ControllerHost>(
     Ok(())
 }
 
-/// A new block of producer ids for this broker.
+/// Allocates a block of producer ids for this broker.
 pub async fn producer_id_block<H: ControllerHost>(shard: &Rc<H>) -> Result<ProducerIdBlock, ControllerError> {
     let broker = shard.broker_id();
     if shard.controller_config().is_standalone() {
@@ -399,8 +402,9 @@ pub(crate) fn broker_epoch<H: ControllerHost>(shard: &Rc<H>) -> Result<i64, Cont
     registered.ok_or(ControllerError::Refused(CoordError::BrokerIdNotRegistered(me.0)))
 }
 
-/// Proposes other in-sync replicas for partitions that this broker leads; an outcome for each, in their order. What was accepted is in the images of all shards when
-/// this returns. An error says that nobody knows the outcome: ask the same again until the partition changes.
+/// Proposes ISR changes for partitions that this broker leads. Returns one result per proposal, in order,
+/// once all shards have applied the accepted changes. After an outer error the outcome is unknown: retry the
+/// same proposals until the partition changes.
 pub async fn alter_partition<H: ControllerHost>(
     shard: &Rc<H>,
     proposals: &[(TopicIdPartition, AlterPartition)],
@@ -416,7 +420,7 @@ pub async fn alter_partition<H: ControllerHost>(
             .collect(),
         ..Default::default()
     };
-    // The order of the proposals is the order of the answer, so a topic may appear more than once.
+    // The response must be in the order of the proposals, so a topic may appear more than once.
     let topics = proposals.iter().map(|(id, proposal)| TopicData {
         topic_id: id.topic_id,
         partitions: vec![data(id, proposal)],
@@ -447,8 +451,8 @@ pub async fn alter_partition<H: ControllerHost>(
     Ok(outcomes)
 }
 
-/// Tells the active controller the condition of replicas on this broker. Returns when that is committed, which this node's shards may not
-/// know yet.
+/// Reports the condition of this broker's replicas to the active controller. Returns once the report is
+/// committed, possibly before the local shards have applied it.
 pub async fn report_replicas<H: ControllerHost>(
     shard: &Rc<H>,
     reports: &[(TopicIdPartition, ReplicaCondition)],
@@ -472,7 +476,8 @@ pub async fn report_replicas<H: ControllerHost>(
     accepted(asked.await?.0)
 }
 
-/// Suspends or resumes a replica of this broker, unless its partition has changed since `partition_epoch`. Returns when all shards know.
+/// Suspends or resumes a replica of this broker, unless its partition has changed since `partition_epoch`.
+/// Returns once all shards have applied the change.
 pub async fn set_replica_directory<H: ControllerHost>(
     shard: &Rc<H>,
     id: TopicIdPartition,

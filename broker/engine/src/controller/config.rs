@@ -1,4 +1,5 @@
-//! The settings of the controller shell. The broker derives them from its configuration; the simulator uses shorter timeouts and smaller limits.
+//! The settings of the controller shell. The broker derives them from its configuration; the simulator uses
+//! shorter timeouts and smaller limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use crate::node::BrokerInfo;
 /// The `auto_replica_*` settings.
 #[derive(Debug, Clone, Copy)]
 pub struct AutoRebalance {
-    /// Between two plans.
+    /// The interval between rebalance plans.
     pub interval: Duration,
     /// How long a broker is fenced before its replicas are replaced.
     pub replace_after: Duration,
     /// No move starts while this many reassignments are ongoing.
     pub moves_max: usize,
-    /// The free space that moves leave on a disk, at least.
+    /// The minimum free space that moves leave on a disk.
     pub reserve_bytes: u64,
 }
 
@@ -66,7 +67,7 @@ pub struct ControllerConfig {
     pub leader_moves_max: usize,
     /// `None` if automatic replica rebalancing is disabled.
     pub auto_rebalance: Option<AutoRebalance>,
-    /// What the internal topics grow to.
+    /// The target replication of the internal topics.
     pub internal_topics: Vec<InternalTopic>,
     /// `delegation_token_expiry_check_interval_ms`; `None` if delegation tokens are disabled.
     pub token_expiry_interval: Option<Duration>,
@@ -74,7 +75,8 @@ pub struct ControllerConfig {
     pub bootstrap_users: Vec<UserLine>,
     /// The maximum size of the entries in one quorum message.
     pub message_bytes_max: u64,
-    /// A snapshot replaces the entries of `metadata.log` once it is this large and has doubled since the last snapshot.
+    /// A snapshot replaces the entries of `metadata.log` once it is this large and has doubled since the last
+    /// snapshot.
     pub snapshot_bytes_min: u64,
     /// The rule that a simulation disables; none in a broker.
     pub planted: Planted,

@@ -1,4 +1,5 @@
-//! Whether this broker still hears an active controller; and if it does not, which other brokers it reaches. Runs on shard 0.
+//! Detects the loss of contact with the active controller, and then probes which other brokers are reachable.
+//! Runs on shard 0.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,13 +18,12 @@ use crate::replication::stale_leader;
 
 const LOGGER: &str = "broker::controller::contact";
 
-/// How often it is looked whether the active controller is heard.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Who does not answer for so long is not reached.
+/// A broker that does not accept a link within this time counts as unreachable.
 const PROBE: Duration = Duration::from_millis(500);
 
-/// Tells all shards which brokers are not reached while no active controller has answered for a whole session, by the end of which it has fenced this broker if it
-/// is there; until the broker stops.
+/// Reports the unreachable brokers to all shards whenever no heartbeat has had a response for a whole session
+/// timeout. By then, any active controller has fenced this broker. Runs until shutdown.
 pub(super) async fn watch<H: ControllerHost>(shard: Rc<H>) {
     let session_ms = millis(shard.controller_config().session_timeout);
     let mut told = BTreeSet::new();
@@ -75,7 +75,7 @@ async fn tell<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>
     shard.mesh().call_all(tell).await;
 }
 
-/// The other brokers that are not fenced, as far as is known.
+/// The other brokers that are unfenced in `image`.
 pub fn others<'i, H: ControllerHost>(
     shard: &Rc<H>,
     image: &'i MetadataImage,
@@ -84,7 +84,7 @@ pub fn others<'i, H: ControllerHost>(
     image.brokers().filter(move |broker| !broker.fenced && broker.id != me).map(|broker| broker.id)
 }
 
-/// Those of them that do not answer.
+/// Dials all other unfenced brokers, and returns those that do not respond.
 async fn unreachable<H: ControllerHost>(shard: &Rc<H>) -> BTreeSet<BrokerId> {
     let image = shard.image();
     let probes = others(shard, &image).map(|id| async move {

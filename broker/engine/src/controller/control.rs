@@ -1,14 +1,21 @@
-//! What nodes ask of the active controller: Kafka's requests, over links between the nodes, or here if this node is it.
+//! Kafka requests from nodes to the active controller. They travel over links, or are handled locally if this
+//! node is active.
 //!
 //! ```text
-//! request := Kafka's request without its length
-//! answer  := status u8 | number u64 | Kafka's response with its length
+//! request  := Kafka request without its length prefix
+//! response := status u8 | number u64 | Kafka response with its length prefix
 //! ```
-//! in the frames of [`crate::links::asking`]. Integers are big-endian. Status 0: answered; the number is the index of the entry that this node's shards have to have before the asker goes on. Status 1: the
-//! node is not the active controller; the number is who is, as far as it knows, plus one. Status 2: the request is none that is answered here.
+//! Both are carried in the frames of [`crate::links::asking`]. Integers are big-endian.
 //!
-//! [`ask`] finds the active controller, asks again when that changes, and answers when this node's shards know what the answer is about: whoever has created
-//! a topic through a broker finds it there. If a link breaks under way, or another node leads the quorum by then, the request is repeated, so it may be carried out twice.
+//! | status | meaning | number |
+//! |---|---|---|
+//! | 0 | success | the entry that the sender's shards must apply before it proceeds |
+//! | 1 | not the active controller | the known leader's id plus one, or 0 |
+//! | 2 | rejected, or not a controller request | 0 |
+//!
+//! [`forward_request`] finds the active controller, and returns once this node's shards have applied the
+//! result, so a client that creates a topic through a broker then finds it on that broker. A request is
+//! retried if its link fails or the quorum leader changes, so it may be executed twice.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -37,30 +44,29 @@ const ANSWERED: u8 = 0;
 const NOT_ACTIVE: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// How long somebody who asks looks for the active controller.
+/// How long a request waits for an active controller by default.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks for the active controller, unless one turns up.
+/// The delay between attempts, unless the leadership changes first.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What the active controller has answered.
 #[derive(Debug)]
 pub struct Answered {
-    /// Kafka's response, with its length.
+    /// The Kafka response, with its length prefix.
     pub response: Bytes,
-    /// The entry of the log that the asker's shards should know before it goes on.
+    /// The metadata log entry that the sender's shards should apply before it proceeds.
     pub index: u64,
 }
 
-/// What one node makes of a request.
+/// The result of sending a request to one node.
 #[derive(Debug)]
 enum Attempt {
     Answered(Answered),
-    /// It knows better, perhaps.
+    /// Carries the leader that the node knows, if any.
     NotActive(Option<BrokerId>),
     Refused,
 }
 
-/// Answers a request if this node is the active controller. Runs on shard 0.
+/// Handles a request if this node is the active controller. Runs on shard 0.
 async fn answer<H: ControllerHost>(shard: &Rc<H>, asker: BrokerId, frame: Bytes) -> Attempt {
     let leader = leader(shard);
     let not_active = || Attempt::NotActive(Some(leader).filter(|leader| leader.is_some()));
@@ -81,13 +87,13 @@ async fn answer<H: ControllerHost>(shard: &Rc<H>, asker: BrokerId, frame: Bytes)
             None => return Attempt::Refused,
         },
     };
-    // What it says may be about decisions that were never committed.
+    // If the term has changed, the response may reflect decisions that were never committed.
     if controller.term() == Some(term) { Attempt::Answered(answered) } else { not_active() }
 }
 
-// ---- the answering side
+// ---- server side
 
-/// Answers the requests that come over links of this shard.
+/// Starts serving the control links that this shard accepts.
 pub fn serve<H: ControllerHost>(shard: &Rc<H>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.accept_links(Purpose::Control, move |link| {
@@ -100,7 +106,7 @@ pub fn serve<H: ControllerHost>(shard: &Rc<H>) {
 async fn serve_link<H: ControllerHost>(shard: Rc<H>, link: Rc<H::PeerLink>) {
     let asker = link.peer();
     let refused = answer_head(REFUSED, 0);
-    // What a decision depends on is in the order of their arrival.
+    // Requests reach the controller in order of arrival, because a decision may depend on earlier ones.
     let answered = serve_requests(
         link,
         |task| shard.spawn(task),
@@ -133,12 +139,12 @@ fn answer_head(status: u8, number: u64) -> Bytes {
     head.freeze()
 }
 
-// ---- the asking side
+// ---- client side
 
-/// Links to nodes that are asked; lives on shard 0.
+/// Outbound links for controller requests. Lives on shard 0.
 pub struct ControlLinks<L> {
     nodes: AskedNodes<L>,
-    /// Which voter is asked next by who knows nobody.
+    /// The round-robin index of the voter to try while the leader is unknown.
     next_voter: Cell<usize>,
 }
 
@@ -168,7 +174,8 @@ impl<L: NodeLink> ControlLinks<L> {
     }
 }
 
-/// Asks the active controller, whoever that is or becomes. `frame` is Kafka's request without its length. Runs on shard 0.
+/// Sends `frame`, a Kafka request without its length prefix, to the active controller, and retries across
+/// leader changes. Runs on shard 0.
 async fn ask_here<H: ControllerHost>(
     shard: &Rc<H>,
     frame: Bytes,
@@ -187,18 +194,18 @@ async fn ask_here<H: ControllerHost>(
             let asked = pin!(shard.metadata().control.ask(shard, node, frame.clone()));
             match select(asked, pin!(replaced(shard, node))).await {
                 Either::Left((attempt, _)) => attempt,
-                // It may have been cut off, and then its link would be silent for long.
+                // The old leader may be partitioned away, and its link would take long to time out.
                 Either::Right(_) => continue,
             }
         };
         match attempt {
             Ok(Attempt::Answered(answered)) => return Ok(answered),
             Ok(Attempt::Refused) => return Err(ControllerError::Stopped),
-            // Two that name each other are not asked in turn without a pause.
+            // Follow only one hint in a row, so that two nodes that name each other cause no busy loop.
             Ok(Attempt::NotActive(better)) => {
                 hint = better.filter(|better| *better != node && hinted.is_none())
             }
-            // It will not be smaller the next time.
+            // A retry would fail the same way.
             Err(error @ LinkError::TooLarge { .. }) => {
                 broker_log::warn!(node = node.0, %error, "request to the active controller is too large");
                 return Err(ControllerError::Refused(CoordError::InvalidRequest(error.to_string())));
@@ -216,15 +223,16 @@ async fn ask_here<H: ControllerHost>(
     }
 }
 
-/// Who leads the quorum, as shard 0 knows.
+/// The quorum leader as known on shard 0.
 fn leader<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
     shard.metadata().quorum().map_or(BrokerId::NONE, |quorum| quorum.leadership().leader)
 }
 
-/// Returns when another node than this one leads the quorum.
+/// Waits until a node other than `node` becomes the quorum leader.
 async fn replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
     let Some(quorum) = shard.metadata().quorum() else { return std::future::pending().await };
-    // This may be older than the hint that named `node`: a node outside the quorum hears of no new leader.
+    // This may be older than the hint that named `node`: a node outside the quorum does not learn of new
+    // leaders.
     let known = quorum.leadership();
     quorum.wait_for_leadership(move |now| now != known && now.leader.is_some() && now.leader != node).await;
 }
@@ -235,7 +243,7 @@ async fn wait_for_news<H: ControllerHost>(shard: &Rc<H>) {
     shard.timeout(PAUSE, quorum.wait_for_leadership(move |now| now != known)).await;
 }
 
-/// Who knows nobody asks the voters in turn.
+/// Picks a voter round-robin, for when the leader is unknown.
 fn some_voter<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
     let voters = &shard.controller_config().voters;
     let next = &shard.metadata().control.next_voter;
@@ -243,7 +251,8 @@ fn some_voter<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
     voters.get(at % voters.len().max(1)).copied().unwrap_or(shard.broker_id())
 }
 
-/// Asks the active controller from any shard, and answers when all shards of this node know what the answer is about.
+/// Forwards a request to the active controller, from any shard. Resolves once all shards of this node have
+/// applied the result.
 pub fn ask<H: ControllerHost>(
     shard: &Rc<H>,
     frame: Bytes,
@@ -259,7 +268,8 @@ pub fn ask<H: ControllerHost>(
     })
 }
 
-/// Asks a request of this node's own, without waiting until the shards know what the answer is about; with the entry that they should know.
+/// Sends one of this node's own requests to the active controller. Returns the result of `read` and the index
+/// of the resulting entry, without waiting for the shards to apply it.
 pub(super) async fn ask_own<'a, H: ControllerHost, Q, R>(
     shard: &Rc<H>,
     request: &Q,

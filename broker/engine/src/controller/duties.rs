@@ -1,4 +1,5 @@
-//! What the active controller does of itself: it names a new cluster, elects leaders for what has none, fences who is silent, and balances.
+//! Background tasks of the active controller: cluster initialization, leader elections and rebalancing,
+//! broker fencing, the growth of internal topics, and token expiry.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,9 +23,10 @@ use super::{Controller, ControllerError};
 
 const LOGGER: &str = "broker::controller::duties";
 
-/// How often brokers that have gone or fallen silent are looked for.
+/// The interval between checks for exited brokers and expired sessions.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A controller whose rest between two looks has lasted for this part of a session stood still (its process was stopped, its machine overloaded).
+/// If the sleep between two checks takes longer than the session timeout divided by this, the controller
+/// itself has stalled (its process was suspended or its machine overloaded), and all sessions restart.
 const STANDSTILL_SHARE: i64 = 3;
 
 /// How often offline partitions are checked for a possible election, if the metadata has changed.
@@ -33,7 +35,7 @@ const ELECTION_INTERVAL_MS: i64 = 1_000;
 /// How often internal topics are compared with the size of the cluster.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The duties of a term, which end with it.
+/// Spawns the tasks of `term`. They exit when the term ends.
 pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     let config = shard.controller_config();
     let shard_of_first = Rc::clone(shard);
@@ -56,7 +58,7 @@ pub(super) fn begin<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     }
 }
 
-/// What has to be decided once in the beginning.
+/// Runs once per term: creates the cluster id and the bootstrap users if they are missing.
 async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
     let cluster_id = shard.controller_config().cluster_id;
@@ -74,7 +76,8 @@ async fn take_stock<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     OptionFuture::from(elected).await.transpose().map(drop)
 }
 
-/// A cluster without users gets those of the settings, unless a restore is about to bring its own; how many.
+/// Creates the configured users in a cluster that has none, unless a restore is about to bring its own. The
+/// reply is their count.
 pub fn enter_first_users(image: &MetadataImage, users: Vec<UserLine>) -> Result<Decision<usize>, CoordError> {
     if users.is_empty() || !image.security().credentials.is_empty() || image.restoring().is_some() {
         return Ok(Decision::unchanged(0));
@@ -126,12 +129,13 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
     }
 }
 
-/// Unclean elections that became possible because a partition lost its last in-sync replica, or because a config changed.
+/// Unclean elections that became possible because a partition lost its last in-sync replica, or because a
+/// config changed.
 #[derive(Default)]
 struct Elections {
     due_ms: MonotonicMs,
-    /// The end of the metadata log at the last check, and the default of `unclean.leader.election.enable`. That changes only when
-    /// its record is applied, which is after the log has grown.
+    /// The end of the metadata log at the last check, and the default of `unclean.leader.election.enable`.
+    /// That changes only when its record is applied, which is after the log has grown.
     checked: Option<(i64, bool)>,
 }
 
@@ -146,7 +150,7 @@ impl Elections {
         let is_changed = current != self.checked;
         *self = Elections { due_ms: now_ms + ELECTION_INTERVAL_MS, checked: current };
         if is_changed {
-            // If it is not committed, the next active controller elects them.
+            // If this is not committed, the next active controller repeats the elections.
             drop(controller.commit_view(|view| Ok(elect_missing_leaders(view))));
         }
     }
@@ -183,7 +187,8 @@ async fn balance<H: ControllerHost>(shard: Rc<H>, term: u64, interval: Duration)
     }
 }
 
-/// Adds replicas to internal topics as brokers join, and warns once about each that is configured to have only one.
+/// Adds replicas to internal topics as brokers join, and warns once about each that is configured to have
+/// only one.
 async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let wanted = &shard.controller_config().internal_topics;
     let mut unreplicated: Vec<_> = wanted.iter().filter(|topic| topic.replication_factor == 1).collect();
@@ -215,7 +220,8 @@ async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
     }
 }
 
-/// Removes expired delegation tokens, at first those that have expired under another controller.
+/// Periodically removes expired delegation tokens. The first pass is immediate, for tokens that expired under
+/// another controller.
 async fn expire_tokens<H: ControllerHost>(shard: Rc<H>, term: u64, interval: Duration) {
     while is_in_office(&shard, term) {
         let Some(controller) = shard.metadata().controller.get() else { return };

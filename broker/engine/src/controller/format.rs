@@ -1,4 +1,5 @@
-//! The cluster's format version: checked on all nodes before it is raised, and recorded in each data directory afterward.
+//! The cluster's format version: checked on all nodes before it is raised, and recorded in each data
+//! directory afterward.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,7 +13,8 @@ use storage::data_dir::FormatVersion;
 use super::ControllerError;
 use super::host::ControllerHost;
 
-/// Fails unless all voters and brokers are up, and every node that is up supports `version`. Runs on shard 0 of the active controller.
+/// Fails unless all voters and brokers are up, and every node that is up supports `version`. Runs on shard 0
+/// of the active controller.
 pub(super) async fn check_nodes<H: ControllerHost>(
     shard: &Rc<H>,
     version: FormatVersion,
@@ -40,7 +42,8 @@ pub(super) async fn check_nodes<H: ControllerHost>(
     Err(CoordError::InvalidUpdateVersion(text).into())
 }
 
-/// Records in the data directory any format version that committed `records` finalize, before a shard acts on it.
+/// Records in the data directory any format version that committed `records` finalize, before a shard acts on
+/// it.
 pub(super) fn records_committed(
     shard: &impl ControllerHost,
     records: &[MetadataRecord],
@@ -53,7 +56,7 @@ pub(super) fn records_committed(
     })
 }
 
-/// Records `version` in the data directory, unless that has it already.
+/// Records `version` in the data directory, unless it is already recorded.
 pub(super) fn raise(shard: &impl ControllerHost, version: FormatVersion) -> Result<(), ControllerError> {
     if version > FormatVersion::NEWEST {
         return Err(ControllerError::Failed(format!(

@@ -1,7 +1,8 @@
 //! What the controller shell needs from a shard.
 //!
-//! The shell reaches the disk, links, clocks, randomness and tasks only through its host, so the simulator runs it unchanged. Code in this
-//! directory must also stay deterministic in other ways: no `Instant::now`, no iteration over hash maps, no `tokio::sync::watch`.
+//! The shell reaches the disk, links, clocks, randomness and tasks only through its host, so the simulator
+//! runs it unchanged. Code in this directory must also stay deterministic in other ways: no `Instant::now`,
+//! no iteration over hash maps, no `tokio::sync::watch`.
 
 use std::io;
 use std::path::Path;
@@ -62,16 +63,17 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// Uniformly distributed random bits.
     fn random_bits(&self) -> u64;
 
-    /// From now on passes the links that other nodes open for `purpose` to `handler`.
+    /// Registers `handler` for the links that other nodes open for `purpose`.
     fn accept_links(&self, purpose: Purpose, handler: impl Fn(Rc<Self::PeerLink>) + 'static);
 
     /// The cluster id that links are checked against; nil until it is known.
     fn known_cluster_id(&self) -> Uuid;
 
-    /// From now on rejects links from other clusters.
+    /// Sets the cluster id, after which links from other clusters are rejected.
     fn set_cluster_id(&self, cluster_id: Uuid);
 
-    /// Waits until any running member of a cluster that expects this node must have dialed it, and returns the first one.
+    /// Waits long enough for any running member of a cluster that includes this node to dial it. Returns the
+    /// first node that does.
     fn wait_for_caller(&self) -> impl Future<Output = Option<coord::types::BrokerId>> {
         std::future::ready(None)
     }
@@ -82,7 +84,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// Replaces `meta.properties` atomically and durably.
     fn write_identity(&self, identity: &Identity) -> io::Result<()>;
 
-    /// Raises the format version of the data directories durably, unless it is at least that.
+    /// Durably raises the format version of the data directories to at least `version`.
     fn raise_format_version(&self, version: FormatVersion) -> io::Result<()>;
 
     /// The paths of the online data directories, by position.
@@ -119,7 +121,8 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// Removes leftovers of deleted partitions before the logs are opened.
     fn remove_deleted(self: &Rc<Self>, disk: Self::Disk) -> LocalBoxFuture<'static, Result<(), Error>>;
 
-    /// Handles a request that another node forwarded to the active controller; `None` if it is not a controller request.
+    /// Handles a request that another node forwarded to the active controller; `None` if it is not a
+    /// controller request.
     fn handle_forwarded(
         self: &Rc<Self>,
         asker: BrokerId,

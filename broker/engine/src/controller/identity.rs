@@ -19,7 +19,7 @@ pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<I
     let node_id = shard.broker_id().0;
     let data_dir = &shard.controller_config().data_dir;
     let known = match shard.read_identity() {
-        // The cluster then takes the directory for a new one, and its replicas catch up.
+        // The cluster then treats the directory as new, and its replicas catch up.
         Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
             broker_log::warn!(%error, "replacing a damaged meta.properties");
             None
@@ -39,7 +39,8 @@ pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<I
     }
 }
 
-/// The identity with an id for the directory, drawn now if it has none: it is on the disk before this node promises anything to others.
+/// Returns the identity with a directory id, generating one if needed. The id is durable before this node
+/// votes or acknowledges anything.
 pub(super) fn with_directory<H: ControllerHost>(
     shard: &Rc<H>,
     known: Option<Identity>,
@@ -60,7 +61,8 @@ fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Resu
     shard.write_identity(identity).map_err(|source| Error::DataDir { path: data_dir.clone(), source })
 }
 
-/// Without a secret, only the configured id keeps a new node out of the wrong cluster. With one, the id may be one that an earlier release ignored.
+/// Without a secret, only the configured id keeps a new node out of the wrong cluster. With one, the id may
+/// be one that an earlier release ignored.
 pub(super) fn check_cluster_to_join<H: ControllerHost>(
     shard: &Rc<H>,
     found: uuid::Uuid,
@@ -77,7 +79,7 @@ pub(super) fn check_cluster_to_join<H: ControllerHost>(
     )))
 }
 
-/// From now on the data directory belongs to the image's cluster, if it did not yet.
+/// Binds the data directory to the image's cluster. Fails if it belongs to another one.
 pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity) -> Result<(), Error> {
     let (data_dir, image) = (&shard.controller_config().data_dir, shard.image());
     let cluster_id = protocol::uuid_text(image.cluster_id());
@@ -106,8 +108,9 @@ pub(super) fn settle_identity<H: ControllerHost>(shard: &Rc<H>, known: Identity)
     Ok(())
 }
 
-/// A start that cannot compare its history with the quorum's does not trust reassignments, and sets their partitions aside: the first one in
-/// a cluster, and those after a recovery of the quorum, the loss of the metadata log, or a restore of the primary directory alone.
+/// Quarantines unassigned partitions if the node cannot compare its history with the quorum's, and so cannot
+/// trust reassignments. That applies to its first start in a cluster, and after a quorum recovery, the loss
+/// of the metadata log, or a restore of only the primary directory.
 pub(super) async fn keep_strays<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,

@@ -1,4 +1,5 @@
-//! Sends the ISR changes that a shard's leaders propose to the active controller: one AlterPartition request at a time, with everything that is queued.
+//! Sends the ISR changes that a shard's leaders propose to the active controller: one AlterPartition request
+//! at a time, with everything that is queued.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,7 +27,8 @@ pub(super) struct IsrProposals {
     is_sending: Cell<bool>,
 }
 
-/// Queues a proposal. The replica learns of a rejection directly, and of acceptance through the metadata; it proposes again if it hears neither.
+/// Queues a proposal. The replica learns of a rejection directly, and of acceptance through the metadata.
+/// Without either, it retries.
 pub fn propose_isr<H: ControllerHost>(shard: &Rc<H>, id: TopicIdPartition, proposal: AlterPartition) {
     let proposals = &shard.metadata().isr_proposals;
     proposals.queued.borrow_mut().push((id, proposal));
@@ -69,7 +71,8 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
             };
             replicas::refused(&shard, id, (proposal.leader_epoch, proposal.partition_epoch), refusal);
         }
-        // A replica follows such a refusal with another proposal at once, and a controller on this shard answers without yielding.
+        // Avoid a busy loop: a replica follows such a rejection with another proposal immediately, and a
+        // controller on this shard responds without yielding.
         if std::mem::replace(&mut was_ineligible, is_ineligible) && is_ineligible {
             shard.sleep(TICK).await;
         }

@@ -1,8 +1,9 @@
-//! What this node has of the quorum's log on disk: `metadata.log` in the data directory, one record of [`storage::record_log`] for each record of
-//! [`coord::quorum::journal`].
+//! This node's copy of the quorum's log: `metadata.log` in the data directory. Each
+//! [`coord::quorum::journal`] record is stored as one [`storage::record_log`] record.
 //!
-//! A log of the time before there was a quorum (one record per decision, each an entry of [`coord::metadata::entry`]) is taken over: its image becomes the
-//! first snapshot of a quorum of this node alone. The file is replaced at once, so a crash leaves one or the other.
+//! A log in the legacy, pre-quorum format (one [`coord::metadata::entry`] per record) is converted: its image
+//! becomes the first snapshot of a single-node quorum. The file is replaced atomically, so a crash leaves one
+//! format or the other.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -24,10 +25,11 @@ const LOGGER: &str = "broker::controller::journal";
 /// The file's name in the data directory.
 pub const FILE: &str = "metadata.log";
 
-/// Records that are written in one go.
+/// The maximum number of `Persist` requests per write.
 const BATCH_MAX: usize = 1000;
 
-/// Sizes of the journal, for whoever decides when a snapshot pays.
+/// The journal's current size and its size after the last snapshot, which determine when the next snapshot is
+/// due.
 #[derive(Debug, Default)]
 pub struct JournalSize {
     bytes: Cell<u64>,
@@ -50,26 +52,25 @@ pub struct Journal<D: Disk> {
 /// Why the journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// It fails its checksums.
+    /// A checksum does not match.
     #[error("{0}")]
     Corrupt(String),
-    /// The disk fails, or a newer release wrote it.
+    /// The disk has failed, or a newer release wrote the file.
     #[error(transparent)]
     Other(#[from] ControllerError),
 }
 
-/// What was found on disk.
+/// An open journal and the state recovered from it.
 pub struct Found<D: Disk> {
-    /// The journal, to be written to.
     pub journal: Journal<D>,
-    /// What it says.
     pub recovered: Recovered,
-    /// Whether there was nothing: this node is new, or its disk is.
+    /// Whether the journal was empty or missing, because the node or its disk is new.
     pub is_new: bool,
 }
 
 impl<D: Disk> Found<D> {
-    /// Begins the quorum of these voters in a journal that is new. Without voters it stays empty: the log comes from the others.
+    /// Bootstraps a quorum of `voters` in a new journal. Without voters the journal stays empty, and the log
+    /// is replicated from the leader.
     pub async fn begin(&mut self, voters: &[BrokerId]) -> Result<(), ControllerError> {
         if !self.is_new || voters.is_empty() {
             return Ok(());
@@ -82,7 +83,7 @@ impl<D: Disk> Found<D> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// Opens the journal, or makes an empty one; see [`Found::begin`].
+    /// Opens the journal, or creates an empty one; see [`OpenedJournal::bootstrap`].
     pub async fn open(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, OpenError> {
         let path = data_dir.join(FILE);
         let (log, kept) = RecordLog::open(disk, &path).await.map_err(|error| match error {
@@ -107,7 +108,7 @@ impl<D: Disk> Journal<D> {
         Ok(Found { journal, recovered, is_new })
     }
 
-    /// Sets a corrupt journal aside as `metadata.log.damaged`, and makes an empty one.
+    /// Renames a corrupt journal to `metadata.log.damaged`, and creates an empty one.
     pub async fn start_over(disk: D, data_dir: &Path, me: BrokerId) -> Result<Found<D>, ControllerError> {
         let mut opened = Self::open(disk.clone(), data_dir, me).await;
         if let Err(OpenError::Corrupt(_)) = opened {
@@ -118,7 +119,7 @@ impl<D: Disk> Journal<D> {
         opened.map_err(|error| ControllerError::Failed(error.to_string()))
     }
 
-    /// Its sizes, also while it is written to.
+    /// A handle to the sizes, which stays current while `run` owns the journal.
     pub fn size(&self) -> Rc<JournalSize> {
         Rc::clone(&self.size)
     }
@@ -144,8 +145,8 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Makes durable what comes in, in order: everything that waits is one write and one sync. `done` is told the number of the last one. Ends when
-    /// the sender is gone, or with the first error.
+    /// Persists requests in order. All queued requests share one write and fsync, after which `on_durable`
+    /// gets the number of the last one. Returns when the channel closes, or with the first error.
     pub async fn run(
         mut self,
         mut persists: mpsc::UnboundedReceiver<Persist>,
@@ -173,8 +174,8 @@ impl<D: Disk> Journal<D> {
 }
 
 fn is_of_former_format(kept: &[Bytes]) -> bool {
-    // No record of a quorum's journal can be read as an entry with at least one record: its second byte is the kind, which would be the first of
-    // the number of records, and where that is 0 the rest of the number is a term below 2^32.
+    // No quorum journal record decodes as a non-empty entry. Its second byte, the kind, would be the first
+    // byte of the record count, and for kind 0 the rest of the count comes from a term below 2^32.
     kept.first().is_some_and(|first| decode_entry(first).is_ok())
 }
 
@@ -188,12 +189,12 @@ fn replay_former_format(kept: &[Bytes]) -> Result<MetadataImage, String> {
     Ok(image)
 }
 
-/// An image as the quorum keeps it in snapshots.
+/// Encodes an image as the data of a quorum snapshot.
 pub fn encode_image(image: &MetadataImage) -> Bytes {
     encode_entry(&image.snapshot()).into()
 }
 
-/// The image of a snapshot; empty bytes are the state before the first record.
+/// Decodes the data of a snapshot. Empty data is the empty image.
 pub fn decode_image(data: &[u8]) -> Result<MetadataImage, ControllerError> {
     let mut image = MetadataImage::new();
     if !data.is_empty() {

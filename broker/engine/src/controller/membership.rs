@@ -1,4 +1,4 @@
-//! This broker's place in its cluster: it registers at its start, says at regular intervals that it is alive, and asks for leave before it stops. Runs on
+//! This broker's membership in its cluster: registration, heartbeats and controlled shutdown. Runs on
 //! shard 0.
 
 use std::borrow::Cow;
@@ -32,31 +32,33 @@ const LOGGER: &str = "broker::controller::membership";
 const REGISTRATION_VERSION: i16 = 4;
 const HEARTBEAT_VERSION: i16 = 1;
 const UPDATE_VOTER_VERSION: i16 = 0;
-/// Between two attempts to register, and between heartbeats while the broker is about to take part.
+/// The delay between registration attempts, and between heartbeats while the broker is fenced.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long one attempt looks for the active controller.
+/// How long one attempt waits for an active controller.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// How long a registration may fail before a warning. A healthy quorum can need several election timeouts, if its votes split.
+/// How long a registration may fail before a warning. A healthy quorum can need several election timeouts, if
+/// its votes split.
 const REGISTRATION_WARNING_DELAY: Duration = Duration::from_secs(10);
 
-/// What this broker knows of its own registration; lives on shard 0.
+/// The state of this broker's registration. Lives on shard 0.
 #[derive(Default)]
 pub struct Membership {
     incarnation_id: Cell<Uuid>,
     broker_epoch: Cell<i64>,
-    /// When the last heartbeat was sent that the active controller has answered.
+    /// When the last heartbeat that got a response was sent.
     heard_ms: Cell<MonotonicMs>,
-    /// The broker wants to stop.
+    /// Whether the broker has requested a controlled shutdown.
     is_leaving: Cell<bool>,
-    /// Nothing keeps it from stopping.
+    /// Whether the controller has approved the shutdown.
     may_stop: Cell<bool>,
-    /// Shards whose stores take nothing because the disk is full.
+    /// The shards that reject appends because their disk is full.
     full_shards: RefCell<BTreeSet<ShardId>>,
     hurry: Notify,
 }
 
 impl Membership {
-    /// A shard's store takes nothing because the disk is full, or does again: the active controller hears of it at once.
+    /// Records whether a shard's disk is full, and reports it to the active controller with an immediate
+    /// heartbeat.
     pub fn note_disk(&self, shard: ShardId, is_full: bool) {
         match is_full {
             true => self.full_shards.borrow_mut().insert(shard),
@@ -65,7 +67,7 @@ impl Membership {
         self.hurry.notify_one();
     }
 
-    /// Whether some shard's store takes nothing because the disk is full.
+    /// Whether any shard rejects appends because its disk is full.
     pub fn has_full_disk(&self) -> bool {
         !self.full_shards.borrow().is_empty()
     }
@@ -81,8 +83,8 @@ impl Membership {
     }
 }
 
-/// Registers this broker, however long it takes until somebody can answer; `is_new` says that its disk has nothing of former times. Returns the entry with
-/// which that is committed.
+/// Registers this broker, retrying indefinitely. `is_new` means that its disk has no data from earlier runs.
+/// Returns the index of the registration's entry.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool) -> u64 {
     if is_new {
         rejoin::suspect_logs(&**shard);
@@ -179,7 +181,8 @@ async fn try_to_register<H: ControllerHost>(
     .await
 }
 
-/// Tells the active controller where this node, which is no broker, keeps its data. Its own image may be too old to show whether that is known.
+/// Reports the directory id of a controller-only node to the active controller. It always does, because the
+/// local image may be too old to show whether the id is registered.
 pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
     let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();
@@ -228,14 +231,15 @@ pub(super) async fn tell_directory<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-/// Says at regular intervals that this broker is alive, until it stops.
+/// Sends heartbeats until shutdown.
 pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
     let interval = shard.controller_config().heartbeat_interval;
     let patience = shard.controller_config().session_timeout / 2;
     shard.metadata().membership.heard_ms.set(shard.now_ms());
     let mut is_fenced = true;
     while !shard.is_closing() {
-        // An answer that was lost on its way does not come any more, and nothing else may be said on that link that would show it to be dead.
+        // The timeout detects a lost response: the link may have no other traffic that would reveal its
+        // failure.
         let answered = shard.timeout(patience, heartbeat(&shard)).await;
         match answered.unwrap_or(Err(ControllerError::NotActive)) {
             Ok(Ok(now_fenced)) => {
@@ -251,7 +255,8 @@ pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
             Ok(Err(error)) => {
                 broker_log::warn!(error = error.name(), "the active controller rejected a heartbeat")
             }
-            // `leave` reports a shutdown that was not approved. After it, this node takes no part in the quorum.
+            // `controlled_shutdown` logs a shutdown that was not approved. Afterward, this node no longer
+            // participates in the quorum.
             Err(_) if shard.metadata().membership.is_leaving.get() || shard.is_closing() => {}
             Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }
@@ -262,7 +267,7 @@ pub(super) async fn keep_alive<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-/// One heartbeat; whether the broker is fenced.
+/// Sends one heartbeat. Returns whether the broker is fenced.
 async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, ErrorCode>, ControllerError> {
     let membership = &shard.metadata().membership;
     let directory_of = |full: &ShardId| shard.log_dirs().id_at(shard.log_dirs().locate(full.0).0);
@@ -294,7 +299,7 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
     Ok(match outcome {
         Ok((is_fenced, may_stop)) => {
             if may_stop {
-                // What others lead from now on they should lead before this broker refuses clients.
+                // Apply the leadership changes before this broker stops accepting clients.
                 shard.metadata().applied.reach(index).await;
                 membership.may_stop.set(true);
             }
@@ -304,7 +309,8 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
     })
 }
 
-/// Asks for leave: returns when everything that others can lead is led by others, or `patience` is over. A controller that leads the quorum hands that over.
+/// Requests a controlled shutdown, and waits up to `timeout` until leadership has moved to other brokers
+/// wherever possible. A quorum leader also transfers that role.
 pub async fn leave<H: ControllerHost>(shard: &Rc<H>, patience: Duration) {
     let config = shard.controller_config();
     if config.is_standalone() {
@@ -323,7 +329,7 @@ pub async fn leave<H: ControllerHost>(shard: &Rc<H>, patience: Duration) {
             if quorum.leadership().leader.is_some() {
                 last_led = shard.now_ms();
             } else if shard.now_ms() - last_led > 3 * millis(config.election_timeout) {
-                // The others are gone: there is nobody to take over.
+                // The other nodes are down, so none can take over.
                 break;
             }
         }

@@ -1,4 +1,5 @@
-//! What operators watch of the metadata quorum and of the cluster, under the names that Kafka's metrics have in Prometheus. Shard 0 has all of it.
+//! Metrics of the metadata quorum and the cluster, under the Prometheus names of Kafka's metrics. Collected
+//! on shard 0.
 
 use std::rc::Rc;
 
@@ -14,7 +15,7 @@ pub fn collect<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
     let Some(quorum) = shard.metadata().quorum() else { return };
     collect_quorum(shard, &quorum, samples);
     collect_health(shard, samples);
-    // Only controllers tell how the cluster is, so that a sum over all nodes does not count brokers that do not vote.
+    // Only controllers export cluster metrics, so that a sum over all nodes does not count broker-only nodes.
     if shard.controller_config().is_controller {
         collect_cluster(shard, samples);
     }

@@ -1,14 +1,20 @@
-//! The controller shell: the I/O around `coord::quorum` and `coord::metadata`. It runs in the broker and, unchanged, in the simulator.
+//! The controller shell: the I/O around `coord::quorum` and `coord::metadata`. It runs in the broker and,
+//! unchanged, in the simulator.
 //!
-//! - `host`: what the shell needs from a shard; `config`: its settings; `shard_metadata`: its state on one shard;
-//! - `quorum`: this node's side of the metadata quorum, on shard 0, with `journal` (`metadata.log`) and `peers` (outgoing messages);
+//! - `host`: what the shell needs from a shard; `config`: its settings; `shard_metadata`: its state on one
+//!   shard;
+//! - `quorum`: this node's side of the metadata quorum, on shard 0, with `journal` (`metadata.log`) and
+//!   `peers` (outgoing messages);
 //! - `apply`, `publish`: deliver committed entries to all shards, in order;
-//! - `active`: decides on commands while this node is the active controller; `duties`: its background tasks;
-//! - `control`: requests to the active controller; `registration`: the handlers of those that only nodes send;
+//! - `active`: decides on commands while this node is the active controller; `tasks`: its background tasks;
+//! - `control`: requests to the active controller; `registration`: the handlers of those that only nodes
+//!   send;
 //! - `membership`: this broker's registration, heartbeats and controlled shutdown;
-//! - `contact`: whether the node is cut off from its cluster, and which brokers it still reaches;
-//! - `commands`: what handlers on any shard ask of the controller; `isr_proposals`: what partition leaders ask of it;
-//! - `start`: loads the metadata before clients are accepted; `bootstrap`: founding or joining a quorum; `identity`: `meta.properties`;
+//! - `connectivity`: whether the node is isolated from its cluster, and which brokers it still reaches;
+//! - `commands`: controller commands for handlers on any shard; `isr_proposals`: ISR changes from partition
+//!   leaders;
+//! - `start`: loads the metadata before clients are accepted; `bootstrap`: creates or joins a quorum;
+//!   `identity`: `meta.properties`;
 //! - `producer_ids`: a shard's block of producer ids;
 //! - `format`: checks and records the format version;
 //! - `voters`: adds and removes voters; `rejoin`: a voter with a new data directory;
@@ -16,8 +22,8 @@
 //! - `health`: the cluster's problems as the active controller sees them;
 //! - `metrics`: gauges of the quorum and the cluster.
 //!
-//! A standalone node is a quorum of one: it elects itself at startup, has no links, ticks or heartbeats, and commits an entry as soon as its own
-//! journal has it.
+//! A standalone node is a quorum of one: it elects itself at startup, has no links, ticks or heartbeats, and
+//! commits an entry as soon as its own journal has it.
 
 mod active;
 mod apply;
@@ -63,5 +69,5 @@ pub use shard_metadata::ShardMetadata;
 
 use broker_runtime::placement::ShardId;
 
-/// Where the controller lives.
+/// The shard that runs the quorum and the controller.
 pub const CONTROLLER_SHARD: ShardId = ShardId(0);

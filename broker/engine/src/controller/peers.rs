@@ -1,6 +1,7 @@
-//! Messages of the quorum on their way to its other members: one link each, dialed from here, one task each.
+//! Sends quorum messages to the other members, with one outbound link and one task per member.
 //!
-//! Raft repeats what is lost, so a queue is bounded by dropping, and is emptied when its link breaks: what is in it is out of date by the time of the next link.
+//! Raft retransmits lost messages, so a full queue drops its oldest one. A queue is cleared when its link
+//! fails, because its messages would be stale after reconnecting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -22,15 +23,15 @@ use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::peers";
 
-/// What a link begins with: version u8 (= 1) | id of the sender's data directory, 16 bytes.
+/// Each link starts with a preamble: version u8 (= 1) | id of the sender's data directory, 16 bytes.
 const OPENING_VERSION: u8 = 1;
 const OPENING_BYTES: usize = 17;
-/// A link that ends sooner is opened again after a pause.
+/// A link that closes sooner than this is redialed only after a backoff.
 const LASTING_MS: i64 = 1000;
-/// Messages that wait for one member; older ones are dropped.
+/// The maximum number of queued messages per member.
 const QUEUE_MAX: usize = 512;
 
-/// The ways to all other members.
+/// The send queues of all other members.
 #[derive(Default)]
 pub struct Peers {
     queues: RefCell<BTreeMap<BrokerId, Rc<Queue>>>,
@@ -40,16 +41,15 @@ pub struct Peers {
 struct Queue {
     messages: RefCell<VecDeque<QuorumMessage>>,
     arrived: Notify,
-    /// Ends the pause before the next dial.
+    /// Interrupts the backoff before the next dial.
     redial: Notify,
-    /// Whether there is a link at the moment.
     is_linked: Cell<bool>,
-    /// Since when nobody listens at the member's address.
+    /// Since when the member has been refusing connections.
     gone_since_ms: Cell<Option<MonotonicMs>>,
 }
 
 impl Peers {
-    /// Queues a message; it goes out when there is a link, or is lost.
+    /// Queues a message for best-effort delivery.
     pub fn send<H: ControllerHost>(&self, shard: &Rc<H>, quorum: &Rc<Quorum<H>>, message: QuorumMessage) {
         let to = message.to();
         let queue = Rc::clone(self.queues.borrow_mut().entry(to).or_insert_with(|| {
@@ -65,20 +65,21 @@ impl Peers {
         queue.arrived.notify_one();
     }
 
-    /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot wait.
+    /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot
+    /// wait.
     pub fn redial(&self, member: BrokerId) {
         if let Some(queue) = self.queues.borrow().get(&member) {
             queue.redial.notify_waiters();
         }
     }
 
-    /// The members that there is a link to.
+    /// The members with an open outbound link.
     pub fn linked(&self) -> Vec<BrokerId> {
         let queues = self.queues.borrow();
         queues.iter().filter(|(_, queue)| queue.is_linked.get()).map(|(id, _)| *id).collect()
     }
 
-    /// The members at whose address nobody listens, and since when.
+    /// The members that refuse connections, and since when.
     pub fn gone(&self) -> Vec<(BrokerId, MonotonicMs)> {
         let queues = self.queues.borrow();
         queues.iter().filter_map(|(id, queue)| queue.gone_since_ms.get().map(|since| (*id, since))).collect()
@@ -92,14 +93,15 @@ fn encode_opening(directory: Uuid) -> Bytes {
     opening.into()
 }
 
-/// The data directory of the node at the other end; none if these bytes begin no link.
+/// Returns the peer's directory id; `None` if the preamble is invalid.
 pub(super) fn decode_opening(bytes: &[u8]) -> Option<Uuid> {
     let (version, directory) = bytes.split_first()?;
     (*version == OPENING_VERSION).then(|| Uuid::from_slice(directory).ok()).flatten()
 }
 
-/// Sends to one member for ever: dials when there is something to send, and when a link has ended until there is one again, so that it is known whether the
-/// member is gone: a process that is about to end may reset connections before it refuses them, and one that has come back is gone no longer.
+/// The send task of one member. It first dials when a message is queued. After a link closes, it redials
+/// until it succeeds, to track whether the member is down: an exiting process may reset connections before it
+/// refuses them, and may restart.
 async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: BrokerId, queue: Rc<Queue>) {
     let mut backoff = Backoff::default();
     let mut was_linked = false;
@@ -128,7 +130,7 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
                 if shard.now_ms() - opened_ms >= LASTING_MS {
                     backoff.reset();
                 } else {
-                    // Taken, and not wanted.
+                    // The peer accepted the link and closed it soon afterward.
                     shard.sleep(shard.redial_delay(&mut backoff)).await;
                 }
             }
@@ -153,7 +155,8 @@ async fn serve<H: ControllerHost>(shard: Rc<H>, quorum: Weak<Quorum<H>>, to: Bro
     }
 }
 
-/// A process that has ended has taken its listener with it. Any other failure says nothing: the member may be slow, or cut off.
+/// A refused connection means that the process has exited. Any other failure is inconclusive: the member may
+/// be slow or partitioned away.
 fn note_presence(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs) {
     let is_refused =
         matches!(failure, Some(LinkError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused);
@@ -161,14 +164,14 @@ fn note_presence(queue: &Queue, failure: Option<&LinkError>, now_ms: MonotonicMs
     queue.gone_since_ms.set(is_refused.then_some(since_ms));
 }
 
-/// Sends until the link ends, on whichever side, or its opening is no longer true.
+/// Sends until either side closes the link, or the directory id in its preamble is outdated.
 async fn send_all<H: ControllerHost>(
     quorum: &Quorum<H>,
     link: &H::PeerLink,
     queue: &Queue,
     is_opening_true: impl Fn() -> bool,
 ) {
-    // The other side sends nothing, so this ends with the link.
+    // The peer sends nothing, so this completes only when the link closes.
     let mut ended = std::pin::pin!(link.recv());
     loop {
         if !is_opening_true() {
@@ -187,7 +190,7 @@ async fn send_all<H: ControllerHost>(
             quorum.snapshot_sent(link.peer(), sent.is_ok());
         }
         match sent {
-            // Everything else goes on: without heartbeats the member would stand for election.
+            // Keep sending other messages: without heartbeats the member would start an election.
             Err(error @ LinkError::TooLarge { .. }) => {
                 broker_log::error!(node = link.peer().0, %error, "message to metadata quorum member is too large");
             }

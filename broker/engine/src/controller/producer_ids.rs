@@ -1,6 +1,6 @@
-//! Producer ids, from a block that the shard holds; a new block is fetched when it is used up.
+//! Allocates producer ids from a per-shard block, and fetches a new block when it is exhausted.
 //!
-//! Ids of a block that are left at a stop are never used: there are 2^63.
+//! Ids that are unused at shutdown are discarded, which is harmless with 2^63 of them.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -12,16 +12,15 @@ use tokio::sync::Mutex;
 use super::host::ControllerHost;
 use super::{ControllerError, commands};
 
-/// One shard's ids.
 #[derive(Default)]
 pub struct ProducerIds {
     block: Cell<Option<ProducerIdBlock>>,
-    /// Held by whoever fetches the next block.
+    /// Held while the next block is fetched.
     refill: Mutex<()>,
 }
 
 impl ProducerIds {
-    /// An id that no producer has had.
+    /// Returns an id that has never been allocated.
     pub async fn next<H: ControllerHost>(&self, shard: &Rc<H>) -> Result<ProducerId, ControllerError> {
         loop {
             if let Some(id) = self.take() {

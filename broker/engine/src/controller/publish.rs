@@ -1,4 +1,4 @@
-//! New records reach every shard, in order: the controller waits until all have taken one batch before it sends the next.
+//! Publishes metadata changes to all shards, in order: all of them apply one batch before the next is sent.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::ControllerError;
 use super::host::ControllerHost;
 use super::quorum::Quorum;
 
-/// Has every shard take the records; returns when all have.
+/// Applies the records on every shard, and waits for all of them.
 pub async fn to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     records: Arc<[MetadataRecord]>,
@@ -21,7 +21,8 @@ pub async fn to_all_shards<H: ControllerHost>(
     shard.mesh().call_all(take).await.into_iter().collect()
 }
 
-/// Puts an image in the place of every shard's: this node had fallen behind what the quorum's log reaches back to.
+/// Replaces every shard's image with a snapshot, after this node has fallen behind the start of the quorum's
+/// log.
 pub async fn image_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     image: MetadataImage,
@@ -37,7 +38,7 @@ pub async fn image_to_all_shards<H: ControllerHost>(
     shard.mesh().call_all(take).await.into_iter().collect()
 }
 
-/// Tells all shards who the active controller is, whenever that changes.
+/// Broadcasts every change of the quorum leader to all shards.
 pub async fn tell_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
     loop {
         let now = quorum.leadership();

@@ -1,9 +1,11 @@
-//! The shell of [`QuorumNode`] on shard 0: ticks, the journal, messages, and what is committed.
+//! The I/O shell of [`QuorumNode`] on shard 0: ticks, the journal, messages and committed entries.
 //!
-//! Every input is followed by [`Quorum::settle`], which hands on what the node wants done: records to the journal's task, messages to the
-//! [`super::peers`], committed entries to the [`super::apply`] task. None of it waits, so inputs never overlap.
+//! Every input is followed by [`Quorum::dispatch_output`], which passes records to the journal task, messages
+//! to [`super::peers`], and committed entries to the [`super::apply`] task. None of this awaits, so inputs
+//! never overlap.
 //!
-//! A node without other members has no ticks and no messages: it stands for election once, and an entry is committed when the journal has it.
+//! A standalone node has no periodic ticks and no messages: it elects itself once, and an entry is committed
+//! when it is durable in the journal.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,20 +37,19 @@ use crate::metadata::backlog::{Batch, Committed, next_batch};
 
 const LOGGER: &str = "broker::controller::quorum";
 
-/// Ticks of the shortest election time-out.
+/// The minimum election timeout, in ticks.
 const ELECTION_TICKS: usize = 10;
-/// Ticks between two heartbeats of the leader.
+/// The leader's heartbeat interval, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 
-/// Bytes of proposals that may wait for a majority.
+/// The maximum total size of uncommitted proposals.
 const UNCOMMITTED_BYTES_MAX: u64 = 256 << 20;
 
 /// The quorum as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumStatus {
-    /// Who leads, or [`BrokerId::NONE`].
+    /// The leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
-    /// Its term.
     pub term: u64,
     /// The last entry that is known to be committed.
     pub committed: u64,
@@ -64,16 +65,15 @@ impl Default for QuorumStatus {
     }
 }
 
-/// Where a message of the quorum comes from.
+/// The sender of a quorum message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sender {
-    /// Which node.
     pub node: BrokerId,
-    /// The id of its data directory.
+    /// The id of the node's data directory.
     pub directory: Uuid,
 }
 
-/// Somebody who waits until an entry is committed, or known to be lost.
+/// A caller that waits until an entry is committed or known to be lost.
 struct Waiting {
     position: LogPosition,
     answer: oneshot::Sender<Result<u64, ControllerError>>,
@@ -93,26 +93,27 @@ pub struct Quorum<H: ControllerHost> {
     durable: Watched<u64>,
     peers: Peers,
     committed: RefCell<VecDeque<Committed>>,
-    /// Told of everything that the applying task may have to look at.
+    /// Wakes the apply task whenever it may have work.
     pub(super) news: Notify,
     wants_snapshot: Cell<bool>,
     waiting: RefCell<VecDeque<Waiting>>,
     leadership: Watched<LeaderChange>,
     read: Watched<ConfirmedRead>,
-    /// Messages of others are taken from now on.
+    /// Messages from other nodes are ignored until this is set.
     is_open: Cell<bool>,
-    /// Directories whose nodes' messages were refused, to be told of once.
+    /// The unregistered directory ids whose messages were ignored, so that each is logged only once.
     strangers: RefCell<BTreeSet<Uuid>>,
-    /// The leader counts on entries that are not here, which was told.
+    /// Whether the leader relies on entries that this node has acknowledged and then lost.
     has_lost_entries: Watched<bool>,
     /// Whether the leader's log has been compared with this one, and lacks nothing.
     is_verified: Watched<bool>,
-    /// When each member last answered, unless its link has ended since.
+    /// When each member last responded, unless its link has closed since.
     heard_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
 }
 
 impl<H: ControllerHost> Quorum<H> {
-    /// The node with what its journal says, and where that wants to have its records.
+    /// Creates the quorum from the recovered state. The receiver yields the records for the journal to
+    /// persist.
     pub fn new(
         shard: &Rc<H>,
         recovered: &Recovered,
@@ -158,7 +159,7 @@ impl<H: ControllerHost> Quorum<H> {
 
     // ---- inputs
 
-    /// Lets time pass until the node ends. A node by itself needs one tick only: it elects itself.
+    /// Ticks until shutdown. A standalone node needs only one tick, to elect itself.
     pub async fn run_clock(self: Rc<Self>) {
         let shard = self.shard();
         let tick = shard.controller_config().election_timeout / ELECTION_TICKS as u32;
@@ -172,13 +173,16 @@ impl<H: ControllerHost> Quorum<H> {
         }
     }
 
-    /// From now on messages of others count.
+    /// Starts accepting messages from other nodes.
     pub fn open(&self) {
         self.is_open.set(true);
     }
 
-    /// A message has come; false if it was none. Votes and acknowledgements of a node whose data directory is not the one that it is known by do not count: it has forgotten
-    /// what it has voted for and acknowledged before (KIP-853). Whatever else it says is judged by its log and its term, as always.
+    /// Handles a message from a peer. Returns false if it is invalid.
+    ///
+    /// Votes and acknowledgements are ignored if the sender's directory id differs from the registered one,
+    /// because it has lost its earlier votes and entries (KIP-853). Its other messages are subject to the
+    /// usual log and term checks.
     pub fn receive(self: &Rc<Self>, sender: Sender, frame: &[u8]) -> bool {
         if !self.is_open.get() {
             return true;
@@ -227,8 +231,9 @@ impl<H: ControllerHost> Quorum<H> {
         taken.is_ok()
     }
 
-    /// If the message is a snapshot that would replace a history which it does not continue: its index, and what it lacks. After a
-    /// recovery of the quorum, the operator has chosen the snapshot's history.
+    /// If the message is a snapshot that diverges from this node's history, returns its index and a
+    /// description of what it lacks. A snapshot from a quorum recovery is exempt, because the operator has
+    /// chosen its history.
     fn lost_by(&self, message: &QuorumMessage) -> Option<(u64, String)> {
         let snapshot = message.snapshot().filter(|_| !self.has_diverged())?;
         let (theirs, own) = (snapshot.position.index, self.applied().index);
@@ -241,8 +246,8 @@ impl<H: ControllerHost> Quorum<H> {
         Some((theirs, topic.or(records)?))
     }
 
-    /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops: it must not lead partitions by
-    /// metadata that the cluster does not have.
+    /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops:
+    /// it must not lead partitions by metadata that the cluster does not have.
     fn report_divergence(&self, leader: BrokerId, evidence: &str) {
         let shard = self.shard();
         broker_log::error!(leader = leader.0, evidence, "{}", Exclusion::Diverged);
@@ -261,7 +266,7 @@ impl<H: ControllerHost> Quorum<H> {
         select(pin!(self.is_verified.wait_for(|is_verified| is_verified)), pin!(self.entries_lost())).await;
     }
 
-    /// Waits until the leader turns out to count on entries that this node does not have.
+    /// Waits until the leader is found to rely on entries that this node does not have.
     pub(super) async fn entries_lost(&self) {
         self.has_lost_entries.wait_for(|is_lost| is_lost).await;
     }
@@ -278,7 +283,7 @@ impl<H: ControllerHost> Quorum<H> {
         !is_other
     }
 
-    /// The journal has everything up to this number.
+    /// Called when all `Persist` requests up to `number` are durable.
     pub fn persisted(self: &Rc<Self>, number: u64) {
         self.input(|node| node.persisted(number));
         self.durable.set(number);
@@ -290,29 +295,29 @@ impl<H: ControllerHost> Quorum<H> {
         self.durable.wait_for(|durable| durable >= submitted).await;
     }
 
-    /// The link to a member is gone, or cannot be made.
+    /// Called when the link to a member has closed or cannot be opened.
     pub(super) fn disconnected(self: &Rc<Self>, from: BrokerId) {
         self.heard_ms.borrow_mut().remove(&from);
         self.input(|node| node.disconnected(from));
     }
 
-    /// Nobody listens at a member's address.
+    /// Called when a member refuses connections.
     pub(super) fn gone(self: &Rc<Self>, member: BrokerId) {
         self.input(|node| node.gone(member));
     }
 
-    /// A snapshot was handed to the network, or was lost.
+    /// Called when a snapshot has been sent or dropped.
     pub(super) fn snapshot_sent(&self, to: BrokerId, has_arrived: bool) {
-        // What follows from it comes out with the next tick.
+        // The resulting output is dispatched with the next tick.
         self.node.borrow_mut().snapshot_sent(to, has_arrived);
     }
 
-    /// Proposes an entry.
     pub fn propose(self: &Rc<Self>, data: Vec<u8>) -> Result<LogPosition, ControllerError> {
         self.input(|node| node.propose(data)).map_err(ControllerError::from)
     }
 
-    /// An index that covers all entries committed before the call. A replaced leader gets an error, even if it has not noticed yet.
+    /// An index that covers all entries committed before the call. A replaced leader gets an error, even if
+    /// it has not noticed yet.
     pub(super) async fn read_index(self: &Rc<Self>) -> Result<u64, ControllerError> {
         let known = self.leadership();
         let number = self.input(QuorumNode::read_index).map_err(|_| ControllerError::NotActive)?;
@@ -323,13 +328,14 @@ impl<H: ControllerHost> Quorum<H> {
         }
     }
 
-    /// Proposes a change of members; answers when it is committed.
+    /// Proposes a membership change, and returns its index once it is committed.
     pub async fn change_members(self: &Rc<Self>, change: MemberChange) -> Result<u64, ControllerError> {
         let position = self.input(|node| node.change_members(change))?;
         self.committed(position).await
     }
 
-    /// Like [`Quorum::change_members`], but returns once the change is in this node's log. It may never be committed.
+    /// Like [`Quorum::change_members`], but returns once the change is in this node's log. It may never be
+    /// committed.
     pub(super) async fn append_member_change(
         self: &Rc<Self>,
         change: MemberChange,
@@ -339,7 +345,8 @@ impl<H: ControllerHost> Quorum<H> {
         Ok(())
     }
 
-    /// Hands leadership to another voter that is alive, if this node leads and there is one.
+    /// Starts a leadership transfer to the most up-to-date responsive voter, and returns it. `None` if there
+    /// is none, or this node is not the leader.
     pub fn hand_over(self: &Rc<Self>) -> Option<BrokerId> {
         let members = self.status().members;
         let others =
@@ -356,15 +363,15 @@ impl<H: ControllerHost> Quorum<H> {
         result
     }
 
-    // ---- what follows
+    // ---- outputs
 
-    /// Hands on what the node wants done.
+    /// Passes the node's output to the journal, the peers and the apply task.
     fn settle(self: &Rc<Self>) -> Result<(), ControllerError> {
         let shard = self.shard();
         let output = self.node.borrow_mut().output();
         for persist in output.persist {
             self.submitted.set(persist.number);
-            // The receiver ends with the broker.
+            // The receiver is dropped only at shutdown.
             let _ = self.journal.send(persist);
         }
         for message in output.messages {
@@ -400,13 +407,13 @@ impl<H: ControllerHost> Quorum<H> {
         Ok(())
     }
 
-    /// Everybody who waits for an entry up to this one hears whether it was committed.
+    /// Completes the waiters for all entries up to `committed`.
     fn answer(&self, committed: LogPosition) {
         let mut waiting = self.waiting.borrow_mut();
         while waiting.front().is_some_and(|waiting| waiting.position.index <= committed.index) {
-            let Waiting { position, answer } = waiting.pop_front().expect("it was there a moment ago");
+            let Waiting { position, answer } = waiting.pop_front().expect("checked above");
             let is_lost = position.index == committed.index && position.term != committed.term;
-            // Who asked may be gone.
+            // The caller may have stopped waiting.
             let _ = answer.send(if is_lost { Err(ControllerError::NotActive) } else { Ok(position.index) });
         }
     }
@@ -425,7 +432,7 @@ impl<H: ControllerHost> Quorum<H> {
             );
         }
         if now.leader != self.me {
-            // Whether their entries survive is known to nobody here.
+            // This node cannot know whether the waiters' entries will be committed.
             self.waiting
                 .take()
                 .into_iter()
@@ -433,9 +440,10 @@ impl<H: ControllerHost> Quorum<H> {
         }
     }
 
-    // ---- questions
+    // ---- queries
 
-    /// Answers with the index when the entry is committed; an error says that it is lost, or that nobody knows.
+    /// Resolves with the entry's index once it is committed. An error means that the entry is lost or its
+    /// outcome is unknown.
     pub fn committed(
         &self,
         position: LogPosition,
@@ -449,7 +457,7 @@ impl<H: ControllerHost> Quorum<H> {
         async move { answered.await.unwrap_or(Err(ControllerError::Stopped)) }
     }
 
-    /// Whether this node leads and knows everything that was decided before: its term.
+    /// The current term, if this node is the leader and has applied all entries of earlier terms.
     pub fn office(&self) -> Option<u64> {
         let node = self.node.borrow();
         node.may_decide().then(|| node.term())
@@ -470,16 +478,16 @@ impl<H: ControllerHost> Quorum<H> {
         self.leadership.wait_for(condition).await;
     }
 
-    /// The members of the quorum.
     pub fn members(&self) -> Members {
         self.node.borrow().members().clone()
     }
 
-    /// What operators are told.
+    /// The quorum's state, for DescribeQuorum, metrics and health checks.
     pub fn status(&self) -> QuorumStatus {
         let (node, shard, heard_ms) = (self.node.borrow(), self.shard(), self.heard_ms.borrow());
         let timeout_ms = millis(shard.controller_config().election_timeout);
-        // Raft's own flag is cleared once per election timeout, so it would show healthy members as silent now and then.
+        // Raft's own flag is cleared once per election timeout, so it would intermittently show healthy
+        // members as inactive.
         let with_activity = |member: MemberStatus| {
             let is_heard = heard_ms.get(&member.id).is_some_and(|heard| shard.now_ms() - *heard < timeout_ms);
             MemberStatus { is_active: is_heard || member.id == self.me, ..member }
@@ -493,27 +501,27 @@ impl<H: ControllerHost> Quorum<H> {
         }
     }
 
-    /// The members that there is a link to from here.
+    /// The members with an open outbound link.
     pub fn linked(&self) -> Vec<BrokerId> {
         self.peers.linked()
     }
 
-    /// The members at whose address nobody listens, and since when.
+    /// The members that refuse connections, and since when.
     pub(super) fn gone_members(&self) -> Vec<(BrokerId, MonotonicMs)> {
         self.peers.gone()
     }
 
-    /// What is committed and not taken yet.
+    /// The committed entries that the apply task has not taken yet.
     pub(super) fn backlog(&self) -> std::cell::Ref<'_, VecDeque<Committed>> {
         self.committed.borrow()
     }
 
-    /// Takes from the front of the backlog.
+    /// Removes the oldest item of the backlog.
     pub(super) fn take_committed(&self) -> Option<Committed> {
         self.committed.borrow_mut().pop_front()
     }
 
-    /// Takes what goes to the shards in one go.
+    /// Removes the next batch for the shards from the backlog. Also returns the index of its last entry.
     pub(super) fn take_batch(&self) -> Option<(u64, Batch)> {
         next_batch(&mut self.committed.borrow_mut())
     }
@@ -525,7 +533,7 @@ impl<H: ControllerHost> Quorum<H> {
             || self.journal_size.has_grown(bytes_min) && self.node.borrow().entries_since_snapshot() > 0
     }
 
-    /// The image after everything that is committed.
+    /// Installs a snapshot. `image` must be the state after the last committed entry.
     pub(super) fn snapshot_taken(self: &Rc<Self>, image: Bytes) {
         self.wants_snapshot.set(false);
         self.input(|node| node.snapshot_taken(image));

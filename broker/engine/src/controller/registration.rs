@@ -1,8 +1,9 @@
-//! What the active controller answers to nodes about themselves: BrokerRegistration, BrokerHeartbeat, AllocateProducerIds, AlterPartition, UpdateRaftVoter,
-//! ReportReplicas, SetReplicaDirectory, and the empty CreateTopics of [`sync_metadata`](super::commands::sync_metadata).
+//! The active controller's handlers for requests that only nodes send: BrokerRegistration, BrokerHeartbeat,
+//! AllocateProducerIds, AlterPartition, UpdateRaftVoter, ReportReplicas, SetReplicaDirectory, and the empty
+//! CreateTopics of [`sync_metadata`](super::commands::sync_metadata).
 //!
-//! A broker that is no voter of the quorum becomes a learner before it is registered, so that it receives the log. Answers are given when what was decided is
-//! committed; they do not wait for this node's own shards, which may still be opening their logs.
+//! A broker that is not a voter becomes a learner before it is registered, so that it receives the log.
+//! Responses wait for the commit, but not for this node's own shards, which may still be opening their logs.
 
 use std::rc::Rc;
 
@@ -44,7 +45,7 @@ use super::{Controller, ControllerError, rejoin};
 
 const LOGGER: &str = "broker::controller::registration";
 
-/// Answers a request that only brokers send; none if it is another one.
+/// Handles a request that only nodes send. Returns `None` for any other request.
 pub(super) async fn answer<H: ControllerHost>(
     shard: &Rc<H>,
     asker: BrokerId,
@@ -78,7 +79,7 @@ struct BrokerCall<'a, H: ControllerHost> {
     correlation_id: i32,
 }
 
-/// The outcome of a command, or the code that the broker is told; an error where nobody knows the outcome.
+/// A command's result or error code, with its entry index. The outer error means that the outcome is unknown.
 type Outcome<R> = Result<(Result<R, ErrorCode>, u64), ControllerError>;
 
 fn told<R>(outcome: Result<(R, u64), ControllerError>) -> Outcome<R> {
@@ -107,7 +108,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         Ok(Answered { response: segments.concat().into(), index })
     }
 
-    /// A node speaks for itself only.
+    /// Rejects a request that a node sends on behalf of another.
     fn check_sender(&self, broker_id: i32) -> Result<(), ControllerError> {
         if self.asker.0 == broker_id {
             return Ok(());
@@ -141,7 +142,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             false => {
                 self.make_member(is_new).await?;
                 let command = registration(&request);
-                // A process that has the directory with the broker's data holds its lock: the one before it is gone.
+                // A process with the broker's data directory holds its lock, so the previous process has
+                // exited.
                 let is_voter = self.is_voter()?;
                 let registered = self.controller.commit_view(move |view| {
                     let continues = view.image.broker(command.id).and_then(|known| {
@@ -154,14 +156,15 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                     let is_restored = has_data
                         && continues == Some(false)
                         && !view.planted.has(PlantedBug::RestoreUnnoticed);
-                    // A directory that has lost only its metadata log has a new id, but its partitions are current.
+                    // A directory that has lost only its metadata log has a new id, but its partitions are
+                    // current.
                     let is_intact = has_data && (!is_other || continues == Some(true));
                     if is_restored {
-                        // It registers again as new, once it has recorded that.
+                        // The broker records the restore, and then registers again as new.
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
                     }
                     let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
-                    // Its epoch is the offset of the first of these records.
+                    // The broker epoch is the offset of the first of these records.
                     if let Some(node) = directory {
                         decision.records.extend(note_directory(view.image, node, is_voter)?.records);
                     }
@@ -191,7 +194,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         )
     }
 
-    /// Returns the entry that has the outcome. If this fails, the broker registers again.
+    /// Reconciles the broker's replicas with its registered directories, and returns the entry's index. If
+    /// this fails, the broker registers again.
     async fn settle_directories(&self) -> Result<u64, ControllerError> {
         let broker = self.asker;
         Ok(self.controller.commit_view(move |view| Ok(settle_directories(view, broker))).await?.1)
@@ -212,20 +216,20 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.answered(&SetReplicaDirectoryResponse { error_code, ..Default::default() }, index)
     }
 
-    /// Whether the node is known to keep its data elsewhere: then what it had is gone.
+    /// Whether the node is registered with another directory id, which means that its earlier data is lost.
     fn is_other_directory(&self, node: &NodeDirectory) -> bool {
         let known = self.controller.look(|image, _| image.node(node.id).map(|known| known.directory));
         known.flatten().is_some_and(|known| known != node.directory)
     }
 
-    /// Whether other voters count on the asker's promises.
+    /// Whether the sender is one of several voters, so that others rely on its votes and acknowledgements.
     fn is_voter(&self) -> Result<bool, ControllerError> {
         let quorum = self.shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
         let voters = quorum.members().voters;
         Ok(voters.len() > 1 && voters.contains(&self.asker))
     }
 
-    /// A controller that is no broker says where it keeps its data, and learns if it does not vote.
+    /// Registers the directory id of a controller-only node, and makes it a learner unless it is a voter.
     async fn update_voter(&self) -> Result<Answered, ControllerError> {
         let request: UpdateRaftVoterRequest<'_> = self.decode()?;
         self.check_sender(request.voter_id)?;
@@ -247,7 +251,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.answered(&UpdateRaftVoterResponse { error_code, ..Default::default() }, index)
     }
 
-    /// Who does not vote learns. A learner whose disk is new begins from the beginning: what it has acknowledged is gone.
+    /// Adds a non-voter as a learner. A learner with a new disk is removed first to reset its progress,
+    /// because it has lost the entries that it acknowledged.
     async fn make_member(&self, is_new: bool) -> Result<(), ControllerError> {
         let Some(quorum) = self.shard.metadata().quorum() else { return Err(ControllerError::NotActive) };
         let node = self.asker;
@@ -296,7 +301,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.answered(&response, index)
     }
 
-    /// Replicas in these directories lead nothing any more that others can lead.
+    /// Records the sender's full directories, and moves leadership away from their replicas where possible.
     async fn relieve_if_full(&self, directories: &[Uuid]) -> Result<(), ControllerError> {
         let full = self.controller.look(|_, sessions| {
             sessions.note_disks(self.asker, directories);
@@ -384,7 +389,7 @@ fn newest_format(request: &BrokerRegistrationRequest<'_>) -> FormatVersion {
     FormatVersion::from_level(feature.map_or(0, |feature| feature.max_supported_version))
 }
 
-/// Where the broker keeps its data, and its internal listener; none from a node that does not tell.
+/// The broker's directory id and cluster listener; `None` if the request lacks either.
 fn node_directory(request: &BrokerRegistrationRequest<'_>) -> Option<NodeDirectory> {
     let directory = *request.log_dirs.first()?;
     let listener = request.listeners.iter().find(|listener| listener.name == CLUSTER_LISTENER)?;

@@ -1,5 +1,8 @@
-//! A node whose data directory was replaced, or restored from a backup. A voter must not found a new cluster, and its vote does not count, because it has forgotten
-//! what it promised. It removes its former self from the quorum, catches up as an observer, and adds itself again. Runs on shard 0.
+//! Rejoins the cluster after the data directory was replaced or restored from a backup. Runs on shard 0.
+//!
+//! Such a voter must not bootstrap a new cluster, and its vote does not count, because it has lost its
+//! earlier votes and entries. It removes its stale voter entry from the quorum, catches up as an observer,
+//! and adds itself again.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -26,15 +29,15 @@ const LOGGER: &str = "broker::controller::rejoin";
 
 const DESCRIBE_QUORUM_VERSION: i16 = 2;
 const VOTER_CHANGE_VERSION: i16 = 0;
-/// How long one request, or the greeting of one voter, may take.
+/// The timeout of one request, or of the handshake with one voter.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The id of the cluster that one of the other `voters` belongs to, if any of them is running and does.
+/// The cluster id of any other running voter that already has one.
 pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &[BrokerId]) -> Option<Uuid> {
     let ask = async |voter: BrokerId| loop {
         match shard.greet(voter).await {
-            // It is starting.
+            // The voter is still starting.
             Err(LinkError::Unwanted(_)) => shard.sleep(RETRY_PAUSE).await,
             greeted => return greeted.ok().map(|greeting| greeting.cluster_id),
         }
@@ -56,7 +59,8 @@ pub(super) async fn foreign_voter<H: ControllerHost>(shard: &Rc<H>, voters: &[Br
     join_all(checks).await.into_iter().flatten().next()
 }
 
-/// Gives the data directory a new id, because it is an earlier state of the one that the cluster knows: nobody may count on it.
+/// Gives the data directory a new id, because it is an older state of the registered one, and the cluster
+/// must not rely on its contents.
 pub(super) fn renew_directory(shard: &impl ControllerHost) {
     broker_log::warn!(
         "the data directory is older than the cluster remembers it; rejoining the cluster as a new replica"
@@ -65,8 +69,8 @@ pub(super) fn renew_directory(shard: &impl ControllerHost) {
     draw_directory_id(shard);
 }
 
-/// The metadata log is lost, and with it this node's promises. Gives the directory a new id, but only once the other nodes have an active
-/// controller: until then an operator may have to put the file back.
+/// Handles the loss of the metadata log, and with it of this node's votes. Gives the directory a new id, but
+/// only once the other nodes have an active controller: until then an operator may have to restore the file.
 pub(super) async fn without_log<H: ControllerHost>(shard: &Rc<H>, why: &str) {
     broker_log::error!(why, "the metadata log is lost; waiting for an active controller to fetch it from");
     while !shard.is_closing() {
@@ -79,8 +83,9 @@ pub(super) async fn without_log<H: ControllerHost>(shard: &Rc<H>, why: &str) {
     std::future::pending().await
 }
 
-/// Waits until the leader has been seen to have all entries that this node has committed. A registration with a quorum that has lost some
-/// would mark this directory as restored from a backup, although it is the intact one. Fails if there is no active controller.
+/// Waits until the leader has been seen to have all entries that this node has committed. A registration with
+/// a quorum that has lost some would mark this directory as restored from a backup, although it is the intact
+/// one. Fails if there is no active controller.
 pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let quorum = shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
     // The leader sends nothing to a node that is no longer a member.
@@ -97,7 +102,8 @@ pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), C
     outcome
 }
 
-/// Never returns on a node that has diverged. It has reported that, and stays as it is until an operator stops it.
+/// Never returns on a node that has diverged. It has reported that, and stays as it is until an operator
+/// stops it.
 pub(super) async fn halt_if_diverged(shard: &impl ControllerHost) {
     if shard.metadata().quorum().is_some_and(|quorum| quorum.has_diverged()) {
         std::future::pending().await
@@ -110,8 +116,9 @@ fn draw_directory_id(shard: &impl ControllerHost) {
     shard.metadata().directory_id.set(directory_id);
 }
 
-/// The id for a new registration: a version 8 UUID that starts with the token of the directory's last confirmed registration and ends with
-/// that of this one. The new token is durable, and is used until a registration is confirmed.
+/// The id for a new registration: a version 8 UUID that starts with the token of the directory's last
+/// confirmed registration and ends with that of this one. The new token is durable, and is used until a
+/// registration is confirmed.
 pub(super) fn next_incarnation(shard: &impl ControllerHost) -> Uuid {
     let mut tokens = (0, 0);
     update_identity(shard, |identity| {
@@ -130,7 +137,7 @@ fn incarnation((confirmed, pending): (u32, u32), random: u64) -> Uuid {
     uuid::Builder::from_custom_bytes(bits.to_be_bytes()).into_uuid()
 }
 
-/// The controller has committed the registration. Must precede its first heartbeat.
+/// Records that the controller has committed the registration. Must precede the first heartbeat.
 pub(super) fn confirm_incarnation(shard: &impl ControllerHost, incarnation: Uuid, broker_epoch: i64) {
     let (registration, broker_epoch) = (incarnation.as_u128() as u32, broker_epoch.unsigned_abs());
     update_identity(shard, |identity| Identity {
@@ -147,8 +154,9 @@ pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
     identity.and_then(|identity| identity.broker_epoch.try_into().ok()).unwrap_or(0)
 }
 
-/// Whether a broker registers from the state of its directory that it is `known` with. `None` if the ids do not tell: those of older
-/// releases are random, and one that has been through a recovery may be outdated, unless the directory `has_earlier_epoch`.
+/// Whether the `new` incarnation follows from the directory state of the `known` one. `None` if the ids are
+/// inconclusive: those of older releases are random, and one from a quorum recovery may be outdated, unless
+/// the directory `has_earlier_epoch`.
 pub(super) fn continues(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =
@@ -157,12 +165,13 @@ pub(super) fn continues(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Opti
     (has_tokens(new) && (matches || is_conclusive)).then_some(matches)
 }
 
-/// The partition logs may be older than what this broker has acknowledged. It stays recorded until all shards have acted on it.
+/// Records that the partition logs may lack data that this broker has acknowledged. The flag stays set until
+/// all shards have acted on it.
 pub(super) fn suspect_logs(shard: &impl ControllerHost) {
     update_identity(shard, |identity| Identity { has_stale_logs: true, ..identity });
 }
 
-/// All shards have acted on what the start has found.
+/// Clears the startup flags in `meta.properties`, after all shards have acted on them.
 pub(super) fn finish_start(shard: &impl ControllerHost) {
     if shard
         .read_identity()
@@ -172,9 +181,9 @@ pub(super) fn finish_start(shard: &impl ControllerHost) {
     }
 }
 
-/// The quorum has a voter with this node's id and another data directory: removes it, unless it is running.
+/// Removes the voter that has this node's id but another directory id, unless that voter is running.
 pub(super) async fn remove_former_self<H: ControllerHost>(shard: &Rc<H>) {
-    // With its metadata log it can win an election, but a leader cannot be removed.
+    // If this node still has its metadata log it can win an election, but a leader cannot be removed.
     if let Some(quorum) =
         shard.metadata().quorum().filter(|quorum| quorum.leadership().leader == shard.broker_id())
     {
@@ -231,7 +240,8 @@ async fn try_to_remove<H: ControllerHost>(shard: &Rc<H>) -> Result<(), String> {
     removed.await.map_err(|error| error.to_string())?.0
 }
 
-/// Makes this node a voter, if it has removed its former self or is configured to join. It is registered as an observer.
+/// Promotes this node from observer to voter, if it has removed its stale voter entry or is configured to
+/// join.
 pub(super) async fn become_voter<H: ControllerHost>(shard: Rc<H>) {
     let is_rejoining =
         shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.is_rejoining));
@@ -265,7 +275,8 @@ pub(super) async fn become_voter<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-/// Durably, so that a restart in between does not leave the quorum with one voter less.
+/// Persists the flag, so that a restart between removal and promotion does not leave the quorum one voter
+/// short.
 fn set_rejoining(shard: &impl ControllerHost, is_rejoining: bool) {
     update_identity(shard, |identity| Identity { is_rejoining, ..identity });
 }

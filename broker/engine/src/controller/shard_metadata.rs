@@ -1,4 +1,4 @@
-//! What one shard has of the metadata.
+//! The metadata state of one shard.
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -14,20 +14,19 @@ use super::watched::Watched;
 use super::{Controller, ProducerIds, Quorum, apply, control, membership};
 use crate::metadata::shard_image::ShardImage;
 
-/// What one shard has of the metadata.
+/// A shard's metadata image and, on shard 0, the quorum and the controller.
 pub struct ShardMetadata<H: ControllerHost> {
     pub(super) config: ControllerConfig,
-    /// The metadata as far as the shard has heard. It is empty until [`super::start::load`] has filled it.
+    /// Empty until [`super::start::load`] has filled it.
     pub image: ShardImage,
-    /// This shard's producer ids.
     pub producer_ids: ProducerIds,
     pub(super) isr_proposals: IsrProposals,
-    /// Who leads the quorum, as this shard was told last.
+    /// The quorum leader, as last broadcast by shard 0.
     pub(super) leadership: Cell<LeaderChange>,
-    // What follows is used on shard 0 only.
+    // The remaining fields are used only on shard 0.
     pub(super) quorum: OnceCell<Rc<Quorum<H>>>,
     pub(crate) controller: OnceCell<Controller<H>>,
-    /// How far this node's shards have come with what is committed.
+    /// The progress of this node's shards in applying committed entries.
     pub applied: apply::Applied,
     pub(super) control: control::ControlLinks<H::PeerLink>,
     /// This broker's registration.
@@ -36,7 +35,7 @@ pub struct ShardMetadata<H: ControllerHost> {
     pub(super) directory_id: Cell<Uuid>,
     /// Whether the image has been loaded.
     pub(super) is_loaded: Watched<bool>,
-    /// Shards that follow what is published.
+    /// The number of shards that have opened their logs and can apply entries.
     pub(super) open_shards: Cell<usize>,
 }
 
@@ -65,12 +64,13 @@ impl<H: ControllerHost> ShardMetadata<H> {
         self.directory_id.get()
     }
 
-    /// Who leads the quorum: the active controller.
+    /// The current term and quorum leader, which is the active controller.
     pub fn leadership(&self) -> LeaderChange {
         self.leadership.get()
     }
 
-    /// The broker that clients are told to be the controller: any takes what is meant for the controller, but the active one saves a step.
+    /// The controller id that is reported to clients. Any unfenced broker forwards controller requests, but
+    /// the active controller saves a hop.
     pub fn controller_id(&self, image: &MetadataImage) -> i32 {
         let active = self.leadership.get().leader;
         let shown = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
@@ -84,7 +84,7 @@ impl<H: ControllerHost> ShardMetadata<H> {
         self.quorum.get().cloned()
     }
 
-    /// Whether this node is the active controller; only shard 0 knows.
+    /// Whether this node is the active controller. Valid only on shard 0.
     pub fn is_active(&self) -> bool {
         self.controller.get().is_some_and(|controller| controller.term().is_some())
     }

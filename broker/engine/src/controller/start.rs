@@ -1,7 +1,9 @@
-//! Loading the metadata, before clients are let in: shard 0 joins the quorum, introduces this broker, and all shards take the image.
+//! Loads the metadata before clients are accepted: shard 0 joins the quorum and registers this node, and the
+//! other shards copy its image.
 //!
-//! The image that logs are opened by has to be at least as new as what this node had applied before it was stopped: an older one would not know topics whose
-//! data is there. A broker of a cluster gets such an image by its registration: that entry comes after everything that was ever committed before.
+//! Logs must be opened with an image at least as new as the one that this node had applied before it stopped.
+//! An older one could lack topics whose data is on disk. In a cluster, a broker ensures that by waiting for
+//! its registration entry, which follows all entries committed earlier.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -26,7 +28,8 @@ use crate::replication::ReplicaLink;
 
 const LOGGER: &str = "broker::controller::start";
 
-/// Fills the shard's image; on shard 0 joins the quorum first. If something fails there later on, it stops the broker.
+/// Loads the shard's image. Shard 0 joins the quorum first; a later failure of the quorum's tasks stops the
+/// broker.
 pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(), Error> {
     let known = read_identity(shard)?;
     if let Some(cluster_id) = known.as_ref().and_then(Identity::cluster_uuid) {
@@ -41,7 +44,7 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
         if shard.controller_config().is_broker {
             rejoin::halt_if_diverged(&**shard).await;
         }
-        // What is committed from here on waits until all shards can take it.
+        // Entries committed from now on are held back until all shards can apply them.
         if let Some(quorum) = shard.metadata().quorum() {
             shard.metadata().applied.enter(Stage::Opening, &quorum);
         }
@@ -49,7 +52,7 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
         shard.metadata().is_loaded.set(true);
         return Ok(());
     }
-    // If shard 0 fails instead, the broker stops, and this wait with it.
+    // If shard 0 fails to load, the broker stops, which ends this wait.
     let image = shard.mesh().call(CONTROLLER_SHARD, |controller: &Rc<H>| {
         let controller = Rc::clone(controller);
         async move {
@@ -64,7 +67,7 @@ pub async fn load<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk) -> Result<(),
     Ok(())
 }
 
-/// This shard takes what is published from now on; when all do, publishing begins.
+/// Marks this shard as ready to apply entries. Publishing starts once all shards are ready.
 pub async fn follow<H: ControllerHost>(shard: &Rc<H>) {
     let follows = shard.mesh().call(CONTROLLER_SHARD, |controller: &Rc<H>| {
         let open = controller.metadata().open_shards.get() + 1;
@@ -85,7 +88,7 @@ pub async fn follow<H: ControllerHost>(shard: &Rc<H>) {
     follows.await;
 }
 
-/// Messages of the quorum cross to shard 0.
+/// Accepts quorum links, and forwards their messages to shard 0.
 fn take_messages<H: ControllerHost>(shard: &Rc<H>) {
     let shard_of_links = Rc::downgrade(shard);
     shard.accept_links(Purpose::Quorum, move |link| {
@@ -126,7 +129,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
             Journal::start_over(disk.clone(), data_dir, shard.broker_id()).await.map_err(broken)?
         }
     };
-    // The partitions have survived the metadata log.
+    // The metadata log is lost, but the partitions remain.
     let has_only_partitions = found.is_new && can_rejoin;
     if let Some(known) = of_cluster.filter(|_| found.is_new && !can_rejoin) {
         return Err(Error::Unsuitable(format!(
@@ -146,7 +149,8 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
         false => None,
     };
     match existing {
-        // Its log comes from the leader. A majority of empty voters could otherwise elect one of their own.
+        // Replicate the log from the leader. A majority of empty voters could otherwise elect one of their
+        // own.
         Some(cluster_id) => {
             if !has_only_partitions {
                 super::identity::check_cluster_to_join(shard, cluster_id)?;
@@ -175,7 +179,7 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     run_or_fail(shard, writing);
     run_or_fail(shard, apply::run(Rc::clone(shard), Rc::clone(&quorum)));
     shard.spawn(Box::pin(super::publish::tell_leadership(Rc::clone(shard), Rc::clone(&quorum))));
-    // A node that is new and does not vote has nothing that messages could be about until it is a member.
+    // A new non-voter ignores quorum messages until it is a member.
     let is_stranger = is_new && first_voters.is_empty();
     if !is_stranger {
         quorum.open();
@@ -184,7 +188,8 @@ async fn join<H: ControllerHost>(shard: &Rc<H>, disk: H::Disk, known: Option<Ide
     introduce(shard, &quorum, is_new && !has_only_partitions, known.cluster_id.is_some() && !is_new)
         .await
         .map_err(broken)?;
-    // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an empty metadata log cannot start.
+    // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an
+    // empty metadata log cannot start.
     quorum.synced().await;
     let known = read_identity(shard)?.unwrap_or(known);
     let known = keep_strays(shard, &disk, known, has_only_partitions).await?;
@@ -207,7 +212,8 @@ fn run_or_fail<H: ControllerHost>(
     }));
 }
 
-/// Brings this node to where its image has everything that it had before, and itself.
+/// Registers this node. A broker then waits until its image includes the registration, and thus everything
+/// that it had applied before.
 async fn introduce<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,
@@ -238,7 +244,7 @@ async fn introduce<H: ControllerHost>(
         }));
     }
     shard.spawn(Box::pin(membership::tell_directory(Rc::clone(shard))));
-    // Without partitions there is nothing that an old image could do harm to; but it has to be that of a cluster.
+    // A stale image is harmless on a node without partitions, but it must have a cluster id.
     while shard.image().cluster_id().is_nil() {
         let next = shard.metadata().applied.index() + 1;
         shard.metadata().applied.reach(next).await;
@@ -246,7 +252,8 @@ async fn introduce<H: ControllerHost>(
     Ok(())
 }
 
-/// Gives a new cluster its id, and registers this process: it holds the directory, so an earlier process of the same node is gone.
+/// Gives a new cluster its id, and registers this process. It holds the directory lock, so any earlier
+/// process of this node has exited.
 async fn introduce_alone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let controller = shard.metadata().controller.get().expect("started above");
     controller.active().await;

@@ -1,8 +1,8 @@
-//! Who votes in the metadata quorum: voters are added and removed one at a time, by their ids and the ids of their data directories (KIP-853). Runs on shard 0 of the active
-//! controller.
+//! Adds and removes voters of the metadata quorum, one at a time, by node id and directory id (KIP-853). Runs
+//! on shard 0 of the active controller.
 //!
-//! A node follows the log before it votes, so that the quorum never has to wait until it has caught up. A voter that runs and is removed goes on following; one that
-//! is gone is forgotten.
+//! A node replicates the log as an observer before it votes, so that the quorum never waits for it to catch
+//! up. A removed voter remains an observer if it is running, and otherwise leaves the quorum.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,11 +22,11 @@ use super::{ControllerError, Quorum};
 
 const LOGGER: &str = "broker::controller::voters";
 
-/// Between two attempts while another change is under way, or the node catches up.
+/// The delay between attempts while another change is in progress or the node is catching up.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long a leader waits to hear from a majority before it says that there is none.
+/// How long a removal waits for a majority of the remaining voters to respond.
 const ROLL_CALL: Duration = Duration::from_secs(3);
-/// How long a leader that is to be removed waits until another one leads.
+/// How long a leader that is being removed waits for the leadership transfer.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
 /// How long the removal of an observer waits for another change of the quorum.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,13 +34,13 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// When a change of the quorum is reported as done.
 #[derive(Debug, Clone, Copy)]
 pub enum Ack {
-    /// A majority has it.
+    /// Once a majority has the entry.
     Committed,
-    /// The leader's log has it.
+    /// Once the entry is in the leader's log.
     Appended,
 }
 
-/// Lets a node vote that follows the log and keeps its data in `directory`.
+/// Promotes an observer with the directory id `directory` to voter.
 pub async fn add<H: ControllerHost>(
     shard: &Rc<H>,
     node: BrokerId,
@@ -67,7 +67,7 @@ pub async fn add<H: ControllerHost>(
         return Err(CoordError::InvalidVoterKey(text).into());
     }
     let deadline = shard.now_ms() + millis(patience);
-    // One that has everything and is gone would be counted on, and missing.
+    // A node that has caught up but is down would raise the majority without contributing to it.
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
         wait(shard, deadline).await?;
     }
@@ -76,7 +76,8 @@ pub async fn add<H: ControllerHost>(
     Ok(())
 }
 
-/// Takes a voter's vote. The leader's own goes with its leadership: then the answer is that this is not the active controller any more, and whoever asks asks the next one.
+/// Removes a voter. If that is the leader itself, transfers leadership and returns `NotActive`, so that the
+/// caller retries on the next controller.
 pub async fn remove<H: ControllerHost>(
     shard: &Rc<H>,
     node: BrokerId,
@@ -97,7 +98,7 @@ pub async fn remove<H: ControllerHost>(
     let left: Vec<BrokerId> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
     let me = shard.broker_id();
     let count_alive = || left.iter().filter(|voter| **voter == me || is_alive(&quorum, **voter)).count();
-    // Who has just begun to lead has yet to hear from the others.
+    // A new leader may not have had responses from the other voters yet.
     let deadline = shard.now_ms() + millis(ROLL_CALL);
     while count_alive() * 2 <= left.len() {
         if wait(shard, deadline).await.is_err() {
@@ -114,13 +115,13 @@ pub async fn remove<H: ControllerHost>(
     }
     let follows_on = is_alive(&quorum, node) || shard.image().is_active(node);
     let removal = if follows_on { MemberChange::Demote(node) } else { MemberChange::Remove(node) };
-    // While this waits, a repeated request may remove the voter, and the node may return as an observer.
+    // While this waits, a retry of the request may remove the voter, and the node may return as an observer.
     change(shard, &quorum, removal, Ack::Committed, shard.now_ms() + millis(patience), check_voter).await?;
     broker_log::info!(node = node.0, follows_on, "removed voter from the metadata quorum");
     Ok(())
 }
 
-/// Forgets a controller that is no longer a voter. One that is also a broker remains an observer.
+/// Unregisters a controller that is no longer a voter. If it is also a broker, it remains an observer.
 pub async fn unregister<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) -> Result<(), ControllerError> {
     if shard.image().format_version() < FormatVersion::V2 {
         return Err(CoordError::UnsupportedVersion(requires_format_2("Unregistering a controller")).into());
@@ -167,7 +168,7 @@ async fn wait<H: ControllerHost>(shard: &Rc<H>, deadline: MonotonicMs) -> Result
     Ok(())
 }
 
-/// Makes the change as soon as no other is under way and the node has caught up, unless `check` fails by then.
+/// Applies the change once no other is in progress and the node has caught up, unless `check` fails first.
 async fn change<H: ControllerHost>(
     shard: &Rc<H>,
     quorum: &Rc<Quorum<H>>,

@@ -1,7 +1,7 @@
 //! A value that tasks of one shard can wait on.
 //!
-//! Unlike `tokio::sync::watch`, which spreads waiters over several queues at random, it wakes them in a fixed order. The simulator
-//! depends on that to repeat a seed.
+//! Unlike `tokio::sync::watch`, which spreads waiters over several queues at random, it wakes them in a fixed
+//! order. The simulator depends on that to repeat a seed.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -27,7 +27,8 @@ impl<T: Copy + PartialEq> Watched<T> {
         is_new
     }
 
-    /// Resolves with the first observed value that satisfies `condition`. Values that are overwritten before the task runs are skipped.
+    /// Resolves with the first observed value that satisfies `condition`. Values that are overwritten before
+    /// the task runs are skipped.
     pub(crate) fn wait_for<F: Fn(T) -> bool>(&self, condition: F) -> impl Future<Output = T> + use<T, F> {
         let shared = Rc::clone(&self.0);
         async move {

@@ -1,7 +1,8 @@
-//! Records of one output as a batch of the partition, by the path that all appends take: into the journal's next commit.
+//! Appends the records of a coordinator's output to its partition, through the ordinary append path.
 //!
-//! An output is one batch, so that all of it survives or nothing. Only what consists of tombstones may take several, when it is too large for one: each
-//! of them removes its key whatever becomes of the others, and who has the answer to, say, DeleteGroups knows that all of them are durable.
+//! An output is one batch, so that it is atomic. Only an oversized output that consists of tombstones is
+//! split: each tombstone is independent of the others, and the response, to DeleteGroups for example, waits
+//! until all are durable.
 
 use std::rc::Rc;
 
@@ -21,12 +22,14 @@ use crate::data::led_log::Appended;
 
 const LOGGER: &str = "broker::coordinators::append";
 
-/// What a record without value and headers takes besides its key, at most. Bytes.
+/// The maximum size of a tombstone without headers, excluding its key.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
-/// Appends the records, as a part of `transaction` if there is one, or as many of them as one batch takes if they may be separated; answers how many. Nothing is durable before the commit is.
-/// The error is what Kafka's coordinators tell clients (`CoordinatorOperationExceptionHelper`), except that a broker that cannot write says so
-/// instead of denying that it coordinates.
+/// Appends one batch, as part of `transaction` if there is one, and returns how many records it holds: all of
+/// them, unless they may be split. The batch is not durable yet.
+///
+/// Errors are mapped as in Kafka's `CoordinatorOperationExceptionHelper`, except that a storage failure is
+/// COORDINATOR_NOT_AVAILABLE instead of NOT_COORDINATOR.
 pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,
@@ -87,7 +90,8 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     Ok((appended, record_count as usize))
 }
 
-/// A batch of the records: of all of them, or of the first ones, at least one, if they may be separated and there is no room for more.
+/// Builds a batch of all records. If all are tombstones, takes only those that fit in `max_bytes`, but at
+/// least one.
 fn gather<'a, R: CoordinatorRecord<'a>>(
     records: &[R],
     options: BatchOptions,
@@ -131,6 +135,6 @@ mod tests {
         let together = gather(&tombstones, BatchOptions::default(), 1 << 20, WallClockMs(5)).unwrap();
         assert_eq!(together.record_count(), 1000);
         let huge = gather(&tombstones, BatchOptions::default(), 10, WallClockMs(5)).unwrap();
-        assert_eq!(huge.record_count(), 1, "a batch that cannot be is told by its size");
+        assert_eq!(huge.record_count(), 1, "an oversized batch is left for the caller to reject");
     }
 }

@@ -1,5 +1,5 @@
-//! Asking the coordinator of a partition on its shard: it decides on a request, or shows what it knows. Whatever it says is safe before it leaves: a
-//! crash does not take it back.
+//! Write and read operations on a coordinator, run on its shard. A result is returned only when the state
+//! behind it is committed, so a crash cannot undo it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,21 +16,22 @@ use crate::data::append_queue::AppendQueue;
 use crate::data::led_log::{Appended, NotAcknowledged};
 use crate::replication::Host;
 
-/// How long the other replicas may take (Kafka: `offsets.commit.timeout.ms`).
+/// The replication timeout (Kafka: `offsets.commit.timeout.ms`).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a decision has come to for the request that asked for it.
+/// The immediate outcome of a decision for the request that caused it.
 enum Outcome<H: Host, C: Coordinator> {
     Answered(PendingReply<H, C>),
     Waits(Waiting<H, C>),
     Refused(ErrorCode),
 }
 
-/// Has the partition's coordinator decide on a request as soon as there is room to append; requests keep their order. `decision` is told the time, and the token that
-/// its answer goes to. The answer may come with a later decision; nobody waits for it any more when the sender of `client_is_gone` is dropped.
+/// Runs `decision` on the partition's coordinator once the store has capacity, in submission order.
+/// `decision` gets the time and the token for its reply. The reply may come from a later decision; dropping
+/// the sender of `disconnected` cancels the wait for it.
 ///
 /// # Errors
-/// What the client is told instead of an answer.
+/// The error code for the client.
 pub fn submit<H: CoordinatorHost<C>, C: Coordinator, F>(
     host: &Rc<H>,
     partition: i32,
@@ -44,7 +45,7 @@ where
     settle(Rc::clone(host), outcome, client_is_gone)
 }
 
-/// As [`submit`], for who is in an append job already.
+/// Like [`submit`], for callers that already run in an append job.
 pub fn submit_now<H: CoordinatorHost<C>, C: Coordinator, F>(
     host: &Rc<H>,
     partition: i32,
@@ -80,7 +81,7 @@ fn decide_now<H: CoordinatorHost<C>, C: Coordinator>(
     }
 }
 
-/// Waits for the answer, and until it is safe.
+/// Waits for the reply, and until the appends that it depends on are committed.
 async fn settle<H: CoordinatorHost<C>, C: Coordinator>(
     host: Rc<H>,
     outcome: impl Future<Output = Outcome<H, C>>,
@@ -93,7 +94,7 @@ async fn settle<H: CoordinatorHost<C>, C: Coordinator>(
             None => waiting.await?,
             Some(client_is_gone) => match select(waiting, client_is_gone).await {
                 Either::Left((reply, _)) => reply?,
-                // Nobody reads what is said here.
+                // The client has disconnected, so this error is never sent.
                 Either::Right(_) => return Err(ErrorCode::NETWORK_EXCEPTION),
             },
         },
@@ -105,8 +106,8 @@ async fn settle<H: CoordinatorHost<C>, C: Coordinator>(
     Ok(reply)
 }
 
-/// Waits until what a coordinator has appended is safe. The error is what clients are told: they find out later, maybe from another coordinator,
-/// what has become of their request.
+/// Waits until a coordinator's append is committed. After an error, the client learns the outcome of its
+/// request later, possibly from another coordinator.
 async fn until_safe<H: Host>(host: &Rc<H>, appended: Option<Appended<H::Disk>>) -> Result<(), ErrorCode> {
     let Some(appended) = appended else { return Ok(()) };
     appended.acknowledged(host, COMMIT_TIMEOUT).await.map_err(|why| match why {
@@ -117,10 +118,10 @@ async fn until_safe<H: Host>(host: &Rc<H>, appended: Option<Appended<H::Disk>>) 
     })
 }
 
-/// Asks the partition's coordinator for something that changes nothing.
+/// Runs a read-only `query` on the partition's coordinator.
 ///
 /// # Errors
-/// What the client is told instead.
+/// The error code for the client.
 pub async fn read<H: CoordinatorHost<C>, C: Coordinator, R>(
     host: &Rc<H>,
     partition: i32,

@@ -1,4 +1,5 @@
-//! A coordinator decides, and what it wants done is done in one go: append, replay, answer.
+//! Executes a coordinator's decision without yielding: appends its records, replays them and dispatches its
+//! replies.
 
 use std::rc::Rc;
 
@@ -11,15 +12,15 @@ use super::{append, messages};
 use crate::data::append_queue::AppendQueue;
 use crate::data::led_log::Appended;
 
-/// An output whose refusal leads to records that are refused, too, is given up after so many rounds.
+/// A rejected append may produce new records, which may be rejected too. This limits the number of rounds.
 const REFUSALS_MAX: usize = 3;
 
-/// An answer, and the append that has to be safe before it leaves.
+/// A reply, and the append that must be committed before it is sent.
 pub type PendingReply<H, C> =
     (<C as Coordinator>::Reply, Option<Appended<<H as crate::replication::Host>::Disk>>);
 
-/// Has the coordinator decide on something, after it has heard what is new, and does what follows. Returns the answer for `own`, the request
-/// that has led to this, if it is there already.
+/// Updates the coordinator's view of the metadata, then runs `decision` and executes its output. Returns the
+/// reply for `caller_token`, if the output has one.
 pub fn decide<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,
@@ -36,7 +37,7 @@ pub fn decide<H: CoordinatorHost<C>, C: Coordinator>(
     carry_out(host, partition, coordinator, output, own, now)
 }
 
-/// Tells a partition's coordinator something as soon as there is room to append what follows, and the coordinator is loaded.
+/// Delivers an event to a partition's coordinator, once it is loaded and the store has capacity.
 pub fn tell<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: Rc<Partition<H, C>>,
@@ -50,7 +51,7 @@ pub fn tell<H: CoordinatorHost<C>, C: Coordinator>(
             PartitionState::Active(coordinator) => {
                 decide(host, &partition, coordinator, None, news);
             }
-            // One that cannot be loaded now may be later.
+            // A failed load may succeed on a retry.
             PartitionState::Loading | PartitionState::Failed => partition.keep_for_later(news),
         }
     });
@@ -84,7 +85,8 @@ fn carry_out<H: CoordinatorHost<C>, C: Coordinator>(
     own_reply
 }
 
-/// Appends and replays the output's records, or has the coordinator go on without them; what remains to be said.
+/// Appends and replays the output's records, and reports a rejected append to the coordinator. Returns the
+/// output whose replies and messages are to be sent.
 fn append_and_replay<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,

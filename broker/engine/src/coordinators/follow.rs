@@ -1,4 +1,5 @@
-//! Coordinators begin and end with this broker's leadership. What it leads alone, the metadata says; where others have replicas, too, replication does.
+//! Starts and stops coordinators as this broker gains and loses partition leadership. The metadata drives
+//! that for unreplicated partitions, and replication for the others.
 
 use std::rc::Rc;
 
@@ -15,21 +16,23 @@ use super::hosted::Partition;
 use super::{load, timers};
 use crate::data::led_log::LedLog;
 
-/// Takes the partitions that this shard has; their coordinators are loading until [`serve`] has loaded them. To be called when the logs are open,
-/// before clients are let in.
+/// Registers this shard's partitions, which stay in the loading state until [`serve`] has loaded them. Call
+/// it after the logs are open and before clients are accepted.
 pub fn open<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>) {
     if let Some(topic) = host.image().topic(C::TOPIC) {
         adopt(host, topic);
     }
 }
 
-/// Loads what [`open`] has taken, and looks after what is due. Appends must be possible.
+/// Loads the partitions that [`open`] has registered, and starts the timer task. The store must accept
+/// appends.
 pub fn serve<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>) {
     load::begin(host, host.coordinators().partitions());
     host.spawn(timers::run(Rc::clone(host)).boxed_local());
 }
 
-/// Takes what the metadata says of the coordinators' topic; the partitions whose coordinators have to be loaded.
+/// Registers the coordinators' topic and this shard's unreplicated partitions of it. Returns those that need
+/// loading.
 fn adopt<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     topic: &TopicImage,
@@ -41,7 +44,8 @@ fn adopt<H: CoordinatorHost<C>, C: Coordinator>(
     partitions.filter_map(|(index, image)| begin_alone(host, topic.id, index, image)).collect()
 }
 
-/// The number of partitions counts as it was when this process first saw the topic: see [`HomeTopic`].
+/// Records the topic when this process first sees it, which fixes its partition count: see
+/// [`CoordinatorTopic`].
 fn note_topic<H: CoordinatorHost<C>, C: Coordinator>(host: &H, topic: &TopicImage) {
     if host.coordinators().topic().is_none_or(|known| known.id != topic.id) {
         let partitions = i32::try_from(topic.partitions.len()).expect("partitions are numbered by int32");
@@ -49,7 +53,8 @@ fn note_topic<H: CoordinatorHost<C>, C: Coordinator>(host: &H, topic: &TopicImag
     }
 }
 
-/// The metadata's word about a partition that nobody else holds: no replication says when this broker begins to lead it, or ceases to.
+/// Adds or removes the coordinator of an unreplicated partition according to the metadata, because no replica
+/// reports its role changes.
 fn begin_alone<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     topic_id: Uuid,
@@ -67,7 +72,8 @@ fn begin_alone<H: CoordinatorHost<C>, C: Coordinator>(
     begin(host, index, log, image.leader_epoch)
 }
 
-/// The partition's coordinator, which has to be loaded; none if there is one already of this epoch, which appends by the same way.
+/// Adds a coordinator and returns it for loading. Returns `None` if one exists for the same leader epoch and
+/// replica.
 fn begin<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     index: PartitionId,
@@ -80,12 +86,12 @@ fn begin<H: CoordinatorHost<C>, C: Coordinator>(
     if host.coordinators().partition(index.0).is_ok_and(is_current) {
         return None;
     }
-    // Of an earlier epoch: others may have led in between.
+    // A coordinator of an earlier epoch is stale, because another broker may have led in between.
     host.coordinators().remove(index.0);
     Some(host.coordinators().add(index.0, log, leader_epoch))
 }
 
-/// The shard's image says something about a partition that this broker alone holds; its log is here.
+/// Handles a metadata change of an unreplicated partition whose log is on this shard.
 pub fn sole_replica_changed<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     topic: &TopicImage,
@@ -98,7 +104,7 @@ pub fn sole_replica_changed<H: CoordinatorHost<C>, C: Coordinator>(
     }
 }
 
-/// This broker has begun, or ceased, to lead a partition that others hold, too.
+/// Handles the gain or loss of leadership of a replicated partition.
 pub fn role_changed<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, id: TopicIdPartition, leads: bool) {
     if !leads {
         return host.coordinators().remove(id.partition.0);
@@ -112,13 +118,14 @@ pub fn role_changed<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, id: Top
     }
 }
 
-/// The shard's image has the coordinators' topic, which is new.
+/// Handles the creation of the coordinators' topic.
 pub fn topic_created<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, topic: &TopicImage) {
     let adopted = adopt(host, topic);
     load::begin(host, adopted);
 }
 
-/// Partitions whose coordinator should be on this shard and is not: the metadata says that this broker leads them.
+/// Counts this shard's partitions that this broker leads according to the metadata, but that have no
+/// coordinator.
 pub fn missing<H: CoordinatorHost<C>, C: Coordinator>(host: &H) -> usize {
     let image = host.image();
     let Some(topic) = image.topic(C::TOPIC) else { return 0 };

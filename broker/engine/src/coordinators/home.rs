@@ -1,4 +1,4 @@
-//! Where something is coordinated: a partition of the coordinators' topic, and the shard that has its log.
+//! Maps a coordinator key to a partition of the coordinators' topic, and to the shard that owns its log.
 
 use broker_runtime::placement::ShardId;
 use coord::coordinator::Coordinator;
@@ -9,26 +9,25 @@ use uuid::Uuid;
 
 use super::host::CoordinatorHost;
 
-/// Where one group, say, is coordinated.
+/// The location of the coordinator for one key, such as a group id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Home {
     /// The partition of the coordinators' topic.
     pub partition: i32,
-    /// The shard that has it.
+    /// The shard that owns the partition.
     pub owner: ShardId,
 }
 
-/// The coordinators' topic as this process has found it. The number of partitions counts as it was then, as in Kafka: nobody must change
-/// its coordinator while the broker runs.
+/// The coordinators' topic as this process first saw it. As in Kafka, the partition count is then fixed, so
+/// that no key changes its coordinator while the broker runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HomeTopic {
-    /// Its id.
     pub id: Uuid,
-    /// Its partitions.
     pub partitions: i32,
 }
 
-/// Where `key` is coordinated (the id of a group, say); `NOT_COORDINATOR` if the topic does not exist, which FindCoordinator creates.
+/// Locates the coordinator for `key`. Fails with `NOT_COORDINATOR` until FindCoordinator has created the
+/// topic.
 pub fn home_of<H: CoordinatorHost<C>, C: Coordinator>(host: &H, key: &str) -> Result<Home, ErrorCode> {
     let topic = host.coordinators().topic().ok_or(ErrorCode::NOT_COORDINATOR)?;
     let partition = partition_of_group(key, topic.partitions);

@@ -1,4 +1,4 @@
-//! What a shard is to the coordinators of one kind that it hosts.
+//! What coordinators need from the shard that hosts them.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -12,31 +12,33 @@ use crate::data::host::AppendHost;
 
 /// A shard that hosts coordinators of the kind `C`.
 pub trait CoordinatorHost<C: Coordinator>: AppendHost {
-    /// Those that it has.
     fn coordinators(&self) -> &Coordinators<Self, C>;
 
-    /// A coordinator without state.
+    /// Creates an empty coordinator.
     fn new_coordinator(&self) -> C;
 
-    /// Tells a coordinator what it has to know of the cluster. It is told before each decision, so this has to be quick when there is no news.
+    /// Updates a coordinator's view of the cluster metadata. Called before each decision, so it must be cheap
+    /// if nothing has changed.
     fn inform(&self, coordinator: &mut C, now: Now) -> OutputOf<C>;
 
-    /// The same before a read, which appends nothing. Only a kind whose reads depend on the metadata needs it.
+    /// Like `refresh_metadata`, but before a read, so it appends nothing. Needed only if reads depend on the
+    /// metadata.
     fn inform_before_read(&self, _coordinator: &mut C) {}
 
-    /// Counts what was appended.
+    /// Updates metrics for appended records.
     fn count_appended(&self, records: &[C::Record<'static>]);
 
-    /// A decision is carried out: its records are replayed. A kind that answers by itself does it here.
+    /// Called after a decision's records have been replayed. Coordinators that send their own responses do so
+    /// here.
     fn carried_out(self: &Rc<Self>, _partition: &Partition<Self, C>, _coordinator: &mut C) {}
 
-    /// Brings what a coordinator has to tell others to them; it is about what is safe. A kind without messages has nothing to do here.
+    /// Sends a coordinator's outgoing messages. The records that they depend on are committed.
     fn deliver(self: &Rc<Self>, _sender: Sender, _messages: Vec<C::Message>) {}
 
-    /// Partitions have been loaded, or not: for the log.
+    /// Logs the result of loading `partitions`.
     fn note_loaded(&self, partitions: &[Rc<Partition<Self, C>>], report: &LoadReport);
 
-    /// What coordinators are told of the time.
+    /// The current monotonic and wall-clock time.
     fn now(&self) -> Now;
 
     /// Lets the shard's other tasks run.

@@ -19,15 +19,14 @@ use super::waiting::WaitingRoom;
 use crate::data::led_log::{Appended, LedLog};
 use crate::replication::Host;
 
-/// The coordinators of one kind that a shard has: one for each partition of their topic that this broker leads and whose log the shard has.
+/// A shard's coordinators of one kind: one for each partition of their topic that this broker leads and this
+/// shard owns.
 pub struct Coordinators<H: Host, C: Coordinator> {
     topic: Cell<Option<HomeTopic>>,
     partitions: RefCell<BTreeMap<i32, Rc<Partition<H, C>>>>,
-    /// Requests whose answer comes later.
+    /// Requests that a later decision completes.
     pub waiting: Rc<WaitingRoom<H, C>>,
-    /// What the timer's task waits for.
     pub timer: TimerArm,
-    /// What is counted.
     pub metrics: CoordinatorMetrics,
     next_token: Cell<u64>,
     pause: RefCell<Option<Shared<oneshot::Receiver<()>>>>,
@@ -35,30 +34,27 @@ pub struct Coordinators<H: Host, C: Coordinator> {
 
 /// One partition of the coordinators' topic.
 pub struct Partition<H: Host, C: Coordinator> {
-    /// Its index.
     pub index: i32,
-    /// Its log.
     pub log: LedLog<H::Disk>,
-    /// The epoch in which this broker leads it.
+    /// The leader epoch in which the coordinator was started.
     pub leader_epoch: LeaderEpoch,
-    /// How far its coordinator is.
     pub state: RefCell<PartitionState<C>>,
-    /// What the coordinator has appended last.
+    /// The coordinator's latest append.
     pub(super) last_appended: RefCell<Option<Appended<H::Disk>>>,
-    /// What the coordinator has to hear as soon as it is loaded.
+    /// Events to deliver once the coordinator is loaded.
     later: RefCell<Vec<News<C>>>,
 }
 
-/// Something that happens to a coordinator without a request.
+/// An input to a coordinator that is not a client request.
 pub type News<C> = Box<dyn FnOnce(&mut C, Now) -> OutputOf<C>>;
 
-/// How far a coordinator is.
+/// The load state of a coordinator.
 pub enum PartitionState<C> {
     /// The partition is being read.
     Loading,
-    /// It cannot be read: the log says why.
+    /// Loading has failed, and the error was logged.
     Failed,
-    /// It serves. (A box, because coordinators are large and states move.)
+    /// Serving requests. Boxed because coordinators are large and the state is moved.
     Active(Box<C>),
 }
 
@@ -77,12 +73,12 @@ impl<H: Host, C: Coordinator> Default for Coordinators<H, C> {
 }
 
 impl<H: Host, C: Coordinator> Coordinators<H, C> {
-    /// Their topic, if it exists.
+    /// The coordinators' topic, if it exists.
     pub fn topic(&self) -> Option<HomeTopic> {
         self.topic.get()
     }
 
-    /// Notes that there is the topic now, or none any more: then its coordinators end, and whoever waits for them is told.
+    /// Sets the topic. `None` drops all coordinators and fails their delayed requests.
     pub fn set_topic(&self, topic: Option<HomeTopic>) {
         self.topic.set(topic);
         if topic.is_none() {
@@ -105,24 +101,25 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
         partition
     }
 
-    /// Another broker leads the partition: its coordinator ends, and whoever waits for it is told.
+    /// Drops the partition's coordinator, and fails its delayed requests.
     pub fn remove(&self, index: i32) {
         if self.partitions.borrow_mut().remove(&index).is_some() {
             self.waiting.release_partition(index);
         }
     }
 
-    /// The partition, or what a client is told if it is not here.
+    /// Returns the partition, or `NOT_COORDINATOR` if this shard does not host it.
     pub fn partition(&self, index: i32) -> Result<Rc<Partition<H, C>>, ErrorCode> {
         self.partitions.borrow().get(&index).cloned().ok_or(ErrorCode::NOT_COORDINATOR)
     }
 
-    /// Whether this is still the partition's coordinator: one that has ended must not append any more, what it knows may be out of date.
+    /// Whether `partition` is still the current instance. A removed coordinator may be stale and must not
+    /// append.
     pub fn has(&self, partition: &Rc<Partition<H, C>>) -> bool {
         self.partitions.borrow().get(&partition.index).is_some_and(|current| Rc::ptr_eq(current, partition))
     }
 
-    /// All partitions that this shard has, in the order of their indexes.
+    /// All hosted partitions, ordered by index.
     pub fn partitions(&self) -> Vec<Rc<Partition<H, C>>> {
         self.partitions.borrow().values().cloned().collect()
     }
@@ -140,7 +137,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
         OptionFuture::from(pause).await;
     }
 
-    /// A token that nobody else has.
+    /// Returns a unique reply token.
     pub fn next_token(&self) -> ReplyToken {
         let token = self.next_token.get();
         self.next_token.set(token + 1);
@@ -149,7 +146,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
 }
 
 impl<H: Host, C: Coordinator> Partition<H, C> {
-    /// Looks at the coordinator, if it serves.
+    /// Calls the closure with the coordinator, if it is active.
     pub fn look<R>(&self, look: impl FnOnce(&C) -> R) -> Option<R> {
         match &*self.state.borrow() {
             PartitionState::Active(coordinator) => Some(look(coordinator)),
@@ -159,24 +156,23 @@ impl<H: Host, C: Coordinator> Partition<H, C> {
 }
 
 impl<H: CoordinatorHost<C>, C: Coordinator> Partition<H, C> {
-    /// What the coordinator has appended last: everything is safe when that is.
+    /// The coordinator's latest append. Once it is committed, so are all earlier ones.
     pub fn last_appended(&self) -> Option<Appended<H::Disk>> {
         self.last_appended.borrow().clone()
     }
 
-    /// Keeps news until the coordinator is loaded.
+    /// Queues an event until the coordinator is loaded.
     pub(super) fn keep_for_later(&self, news: News<C>) {
         self.later.borrow_mut().push(news);
     }
 
-    /// What was kept.
     pub(super) fn take_later(&self) -> Vec<News<C>> {
         self.later.take()
     }
 }
 
 impl<C> PartitionState<C> {
-    /// The coordinator, or what a client is told if it does not serve.
+    /// Returns the coordinator, or the error code for clients if it is not active.
     pub fn active(&mut self) -> Result<&mut C, ErrorCode> {
         match self {
             PartitionState::Active(coordinator) => Ok(coordinator),

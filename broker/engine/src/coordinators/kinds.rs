@@ -1,4 +1,5 @@
-//! What all kinds of coordinators hear of their shard. It passes a [`Change`] on to each kind that it hosts, and those whom it concerns act on it.
+//! Shard events for coordinators. The shard passes each [`ShardChange`] to every kind of coordinator that it
+//! hosts.
 
 use std::rc::Rc;
 
@@ -9,38 +10,36 @@ use storage::{PartitionId, TopicIdPartition};
 use super::follow;
 use super::host::CoordinatorHost;
 
-/// Something that has changed on a shard.
+/// A change in a shard's lifecycle, metadata or leadership.
 #[derive(Debug, Clone, Copy)]
 pub enum Change<'a> {
-    /// The logs are open, nobody is let in yet.
+    /// The logs are open, but clients are not accepted yet.
     LogsOpened,
-    /// Appends are possible.
+    /// The store accepts appends.
     AppendsPossible,
     /// The shard's image has a new topic.
     TopicCreated(&'a TopicImage),
-    /// The shard's image has lost the topic of this name.
+    /// The named topic was removed from the shard's image.
     TopicDeleted(&'a str),
-    /// The shard's image says something about a partition that this broker alone holds; its log is here.
+    /// The metadata of an unreplicated partition on this shard has changed.
     SoleReplica(&'a TopicImage, PartitionId, &'a PartitionImage),
-    /// This broker does not hold the partition any more, or not any more in the way that its coordinator appends by.
+    /// The partition's replica was removed or stopped, or has become replicated, so its coordinator can no
+    /// longer append to it.
     ReplicaGone(&'a TopicImage, PartitionId),
-    /// This broker has begun, or ceased, to lead a partition that others hold, too.
+    /// This broker has gained or lost leadership of a replicated partition.
     Role {
-        /// The partition's topic.
         topic: &'a TopicImage,
-        /// The partition.
         id: TopicIdPartition,
-        /// Whether it leads now.
         leads: bool,
     },
-    /// No requests are taken any more: nobody waits for coordinators.
+    /// The shard no longer accepts requests. Delayed requests fail.
     Draining,
-    /// The shard is being closed: timers end.
+    /// The shard is closing. Timer tasks exit.
     Closing,
 }
 
 impl Change<'_> {
-    /// The topic whose coordinators alone it concerns; none if it concerns all.
+    /// The topic that the change affects; `None` if it affects all kinds of coordinators.
     fn topic(&self) -> Option<&str> {
         match self {
             Change::TopicDeleted(name) => Some(name),
@@ -53,7 +52,7 @@ impl Change<'_> {
     }
 }
 
-/// Tells the shard's coordinators of one kind.
+/// Applies a change to the shard's coordinators of the kind `C`.
 pub fn tell<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, change: Change<'_>) {
     if change.topic().is_some_and(|topic| topic != C::TOPIC) {
         return;

@@ -1,5 +1,5 @@
-//! Reading a coordinator's partition when this broker begins to lead it, and replaying what is found: in slices, so that the shard does its
-//! other work meanwhile.
+//! Loads a coordinator by replaying its partition when this broker becomes the leader. The replay yields
+//! regularly, so that it does not block the shard.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,12 +20,12 @@ use crate::replication::Host;
 
 const LOGGER: &str = "broker::coordinators::load";
 
-/// Read at once.
+/// The size of each read.
 const READ_BYTES: usize = 1 << 20;
-/// After so many bytes of records others get their turn.
+/// The replay yields after this many bytes of records.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// Between two attempts to load what could not be read.
+/// The backoff between load attempts doubles from this value.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
@@ -41,7 +41,7 @@ enum LoadError {
 }
 
 impl LoadError {
-    /// Whether the same file may be read later on, as when too many were open, or after a repair.
+    /// Whether a retry may succeed, for example when file descriptors are available again, or after a repair.
     fn may_pass(&self) -> bool {
         matches!(
             self,
@@ -50,20 +50,20 @@ impl LoadError {
     }
 }
 
-/// What was read.
+/// Statistics of loading one or more partitions.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct LoadReport {
     /// Partitions that could not be loaded.
     pub failed: usize,
     /// Records that were replayed.
     pub records: u64,
-    /// Bytes of their batches.
+    /// The total size of the replayed batches.
     pub bytes: u64,
-    /// How long it took.
     pub took: Duration,
 }
 
-/// Loads the partitions, one after the other, beside whatever else the shard does. A failure leaves its partition without coordinator and is logged.
+/// Spawns a task that loads the partitions sequentially. A failure is logged, and leaves its partition
+/// without a coordinator.
 pub fn begin<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partitions: Vec<Rc<Partition<H, C>>>) {
     if !partitions.is_empty() {
         host.spawn(load_all(Rc::clone(host), partitions).boxed_local());
@@ -91,7 +91,7 @@ async fn load_all<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitions
     host.note_loaded(&partitions, &total);
 }
 
-/// Loads a partition that could not be read, again and again while that may help and this is its coordinator.
+/// Retries a failed load with backoff, while the error is retriable and the partition is still hosted.
 async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partition: Rc<Partition<H, C>>) {
     let mut pause = FIRST_PAUSE;
     loop {
@@ -115,7 +115,7 @@ async fn load_later<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>, partitio
     }
 }
 
-/// A failure leaves the partition without coordinator and is logged.
+/// Makes one attempt to load. On failure, logs the error and marks the partition as failed.
 async fn try_to_load<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Rc<Partition<H, C>>,
@@ -143,7 +143,8 @@ async fn load<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Rc<Partition<H, C>>,
 ) -> Result<LoadReport, LoadError> {
-    // What a follower has appended just now cannot be read before its commit has begun.
+    // Batches that this broker has just appended as a follower are not readable until their journal commit
+    // has started.
     host.store().all_durable().await.map_err(ReadError::from)?;
     let mut coordinator = host.new_coordinator();
     let loaded = match host.replicas().planted().has(PlantedBug::LeadershipNotLoaded) {
@@ -153,10 +154,10 @@ async fn load<H: CoordinatorHost<C>, C: Coordinator>(
     let partition = Rc::clone(partition);
     let began = AppendQueue::call(host, move |host| {
         if !host.coordinators().has(&partition) {
-            // Somebody else leads meanwhile, or this broker leads anew.
+            // Leadership was lost, and possibly regained, during the load.
             return;
         }
-        // Whatever the coordinator says follows from what was read, which has to be safe, too.
+        // Responses depend on the replayed records, so they must wait until those are committed too.
         partition.last_appended.replace(partition.log.tail());
         decide(host, &partition, &mut coordinator, None, C::loaded);
         for news in partition.take_later() {
@@ -168,7 +169,7 @@ async fn load<H: CoordinatorHost<C>, C: Coordinator>(
     Ok(loaded)
 }
 
-/// Replays the whole log. Nobody appends to it meanwhile: only the coordinator does.
+/// Replays the whole log. There are no concurrent appends, because the coordinator is its only writer.
 async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
     host: &H,
     partition: &Partition<H, C>,
@@ -214,7 +215,7 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
             }
         }
         if read.next_offset <= next {
-            // What is left of the log has been compacted away.
+            // The rest of the log was removed by compaction.
             break;
         }
         next = read.next_offset;

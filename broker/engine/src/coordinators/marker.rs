@@ -1,4 +1,5 @@
-//! Transactions that have written to a coordinator's partition end there, as they do in any log: with a marker, which the coordinator hears of at once.
+//! Transaction markers in a coordinator's partition. They are appended as in any log, and replayed into the
+//! coordinator immediately.
 
 use std::rc::Rc;
 
@@ -10,7 +11,7 @@ use storage::AppendContext;
 use super::host::CoordinatorHost;
 use crate::data::led_log::Appended;
 
-/// Appends a marker, and replays it. Whoever asks for it is to come again while the coordinator is being loaded.
+/// Appends and replays a marker. Fails with a retriable error while the coordinator is loading.
 pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: i32,
@@ -25,7 +26,8 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     let context = AppendContext { leader_epoch: partition.leader_epoch, ..context };
     let appended =
         partition.log.append(host, batch, validated, context, true).map_err(|error| error.code())?;
-    // A marker that comes again names the first one. Answers still wait for what was appended since.
+    // A duplicate returns the position of the original marker, but responses must still wait for later
+    // appends.
     if !appended.outcome.duplicate {
         partition.last_appended.replace(Some(appended.clone()));
         replay(&BatchView::parse(batch).expect("it was validated"), coordinator);
@@ -33,7 +35,7 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     Ok(appended)
 }
 
-/// Has the coordinator hear of a control batch.
+/// Replays a control batch into the coordinator.
 pub fn replay<C: Coordinator>(batch: &BatchView<'_>, coordinator: &mut C) {
     if let Some(marker) = EndTxnMarker::read(batch) {
         coordinator.replay_marker(batch.producer_id(), marker.committed);

@@ -1,5 +1,5 @@
-//! What coordinators tell others without being asked. It leaves when everything that the coordinator has appended so far is safe, as answers do, but it waits for that as
-//! long as it takes: nobody would ask for it again.
+//! Outgoing messages of coordinators. Like replies, they wait until the coordinator's appends so far are
+//! committed, but without a timeout, because no client would retry them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,27 +13,25 @@ use super::host::CoordinatorHost;
 use super::hosted::Partition;
 use crate::data::led_log::NotAcknowledged;
 
-/// After so long it is looked whether this broker still has the coordinator.
+/// How often a pending send checks that this broker still hosts the coordinator.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// A coordinator: its partition, and the epoch in which this broker leads that.
+/// Identifies a coordinator instance by its partition and leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sender {
-    /// The partition's index.
     pub partition: i32,
-    /// The leader epoch.
     pub epoch: LeaderEpoch,
 }
 
 impl Sender {
-    /// The partition, if this broker still has the coordinator.
+    /// The partition, if this broker still hosts the coordinator.
     pub fn partition<H: CoordinatorHost<C>, C: Coordinator>(self, host: &H) -> Option<Rc<Partition<H, C>>> {
         let partition = host.coordinators().partition(self.partition).ok()?;
         (partition.leader_epoch == self.epoch).then_some(partition)
     }
 }
 
-/// Delivers the messages when what the coordinator has appended is safe.
+/// Delivers the messages once the coordinator's appends are committed.
 pub(super) fn send_when_safe<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,
@@ -49,7 +47,7 @@ pub(super) fn send_when_safe<H: CoordinatorHost<C>, C: Coordinator>(
                 Ok(()) => break,
                 Err(NotAcknowledged::Late | NotAcknowledged::NotEnoughReplicas)
                     if sender.partition::<_, C>(&*shard).is_some() => {}
-                // Whoever leads next says it again, if it is true.
+                // If the records survive, the next leader resends the messages.
                 Err(_) => return,
             }
         }

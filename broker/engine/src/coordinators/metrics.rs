@@ -1,4 +1,4 @@
-//! What is counted of the coordinators of one kind on one shard.
+//! Metrics common to all kinds of coordinators.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,21 +9,20 @@ use coord::coordinator::Coordinator;
 use super::hosted::{Coordinators, PartitionState};
 use crate::replication::Host;
 
-/// Counters of one shard.
+/// The counters of one kind of coordinator on one shard.
 #[derive(Debug, Default)]
 pub struct CoordinatorMetrics {
     /// Decisions that could not be appended.
     pub refused_appends: Counter,
-    /// Partitions that were loaded.
+    /// Load attempts, including failed ones.
     pub loads: Counter,
-    /// How long that took.
+    /// The total duration of all loads.
     pub load_ms_sum: Counter,
-    /// The longest of these times.
+    /// The duration of the longest load.
     pub load_ms_max: Cell<u64>,
 }
 
 impl CoordinatorMetrics {
-    /// Counts a partition that was loaded.
     pub fn note_load(&self, took: Duration) {
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         self.loads.increment();
@@ -33,7 +32,7 @@ impl CoordinatorMetrics {
 }
 
 impl<H: Host, C: Coordinator> Coordinators<H, C> {
-    /// Looks at all that serve; how many do, are being loaded, and cannot be loaded.
+    /// Calls `visit` for each active coordinator. Returns the number of partitions in each state.
     pub fn survey(&self, mut look: impl FnMut(&C)) -> [(&'static str, usize); 3] {
         let mut states = [("active", 0), ("loading", 0), ("failed", 0)];
         for partition in self.partitions() {

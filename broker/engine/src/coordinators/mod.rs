@@ -1,22 +1,24 @@
-//! Hosted coordinators: the shell around [`coord::coordinator::Coordinator`], the same for every kind. Groups are the first.
+//! Hosts coordinators: the I/O shell around [`coord::coordinator::Coordinator`], shared by all kinds.
 //!
-//! - `host`: what a shard is to coordinators of one kind;
+//! - `host`: what coordinators need from their shard;
 //! - [`hosted`]: the coordinators of one kind on one shard;
-//! - [`home`]: which partition coordinates a group, say, and which shard has it;
-//! - [`ask`]: a request on the shard of its coordinator: decide, wait, answer when that is safe;
-//! - `decide`: a decision and what it asks for: append, replay, answer;
-//! - `append`: records of a decision as one batch of the partition;
-//! - `messages`: what coordinators tell others without being asked; [`marker`]: ends of transactions in their partitions;
-//! - `waiting`: requests whose answer comes with a later decision (JoinGroup, SyncGroup);
-//! - [`kinds`]: what all kinds hear of their shard;
-//! - [`follow`]: coordinators begin and end with this broker's leadership; `load`: reading the partition when it begins;
-//! - `timers`: sessions, rebalances, expiry: one task for each shard;
-//! - `metrics`: what is counted;
-//! - [`groups`]: the group coordinators, the first kind.
+//! - [`location`]: maps a key, such as a group id, to its partition and shard;
+//! - [`operations`]: runs a write or a read on a coordinator, and waits for the commit;
+//! - `decide`: executes a decision: append, replay, reply;
+//! - `append`: writes the records of a decision as one batch;
+//! - `messages`: outgoing messages other than replies; [`marker`]: transaction markers in coordinator
+//!   partitions;
+//! - `delayed`: requests that a later decision completes (JoinGroup, SyncGroup);
+//! - [`changes`]: shard events that concern all kinds of coordinators;
+//! - [`leadership`]: starts and stops coordinators on leadership changes; `load`: replays their partitions;
+//! - `timers`: one task per shard and kind for session, rebalance and expiry deadlines;
+//! - `metrics`: counters common to all kinds;
+//! - [`groups`]: the group coordinators.
 //!
-//! A coordinator lives on the shard that has its partition's log, so nothing is awaited between a decision, the append of its records
-//! and their replay. Every answer, also of a request that only reads, leaves when everything that the coordinator has appended so far is
-//! safe (`crate::data::led_log`): a crash never takes back what somebody has been told.
+//! A coordinator lives on the shard that owns its partition's log, so nothing is awaited between a decision,
+//! the append of its records and their replay. Every response, even to a read, waits until all of the
+//! coordinator's appends so far are committed (`crate::data::leader_log`), so a crash never undoes state that
+//! a client has seen.
 
 mod append;
 pub mod ask;

@@ -1,5 +1,5 @@
-//! What is due in the coordinators of one shard: sessions, rebalances, expiry. One task sleeps until the earliest deadline; without deadlines it sleeps
-//! for good.
+//! The timer task for a shard's coordinators: session timeouts, rebalances and expiry. It sleeps until the
+//! earliest deadline, or indefinitely if there is none.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,7 +13,8 @@ use super::host::CoordinatorHost;
 use super::hosted::{Partition, PartitionState};
 use crate::data::append_queue::AppendQueue;
 
-/// What the task sleeps for. A deadline that moves back costs nothing: the task finds out when it wakes.
+/// The wakeup time of the timer task. Postponing a deadline needs no update: the task recomputes it on
+/// waking.
 pub struct TimerArm {
     /// When the task wakes.
     armed_ms: Cell<MonotonicMs>,
@@ -27,7 +28,7 @@ impl Default for TimerArm {
 }
 
 impl TimerArm {
-    /// Something is due at `deadline_ms`; the task is woken if it would sleep longer.
+    /// Wakes the task if it would sleep past `deadline_ms`.
     pub fn note_deadline(&self, deadline_ms: MonotonicMs) {
         if deadline_ms < self.armed_ms.get() {
             self.armed_ms.set(deadline_ms);
@@ -35,17 +36,16 @@ impl TimerArm {
         }
     }
 
-    /// Wakes the task.
     pub fn wake(&self) {
         self.earlier.wake();
     }
 }
 
-/// Does what is due, until the shard is closed.
+/// Ticks coordinators at their deadlines, until the shard closes.
 pub async fn run<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>) {
     let timer = &host.coordinators().timer;
     while !host.is_closing() {
-        // Whatever becomes due while this goes on is noted, and looked at in the next round.
+        // Deadlines that are scheduled during this pass trigger another one.
         timer.armed_ms.set(MonotonicMs::NEVER);
         let now_ms = host.now().monotonic;
         let mut next_ms = MonotonicMs::NEVER;
@@ -58,7 +58,7 @@ pub async fn run<H: CoordinatorHost<C>, C: Coordinator>(host: Rc<H>) {
         timer.armed_ms.set(next_ms.min(timer.armed_ms.get()));
         match u64::try_from(next_ms - host.now().monotonic) {
             _ if next_ms == MonotonicMs::NEVER => timer.earlier.wait().await,
-            // More is due already; it waits until others have had their turn.
+            // The next deadline has already passed. Let other tasks run first.
             Err(_) | Ok(0) => host.yield_now().await,
             Ok(ms) => {
                 host.timeout(Duration::from_millis(ms), timer.earlier.wait()).await;
@@ -74,7 +74,7 @@ fn deadline_of<H: CoordinatorHost<C>, C: Coordinator>(partition: &Partition<H, C
     }
 }
 
-/// One round of what is due in a partition, when there is room to append.
+/// Ticks a partition's coordinator once the store has capacity.
 async fn tick<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>, partition: &Rc<Partition<H, C>>) {
     let partition = Rc::clone(partition);
     let ticked = AppendQueue::call(host, move |host| {

@@ -1,4 +1,5 @@
-//! Requests whose answer comes with a later output: JoinGroup until all members are there, SyncGroup until the leader has decided.
+//! Requests whose reply comes from a later decision: JoinGroup waits for all members, and SyncGroup for the
+//! leader's assignment.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,9 +14,9 @@ use tokio::sync::oneshot;
 use super::decide::PendingReply;
 use crate::replication::Host;
 
-/// The requests of one shard that wait for a later output.
+/// The delayed requests of one shard.
 pub struct WaitingRoom<H: Host, C: Coordinator> {
-    /// In the order in which they came, so that all are told in the same order each time.
+    /// In order of arrival, so that waiters are woken in a deterministic order.
     seats: RefCell<BTreeMap<ReplyToken, Seat<H, C>>>,
     is_closed: Cell<bool>,
 }
@@ -26,10 +27,10 @@ impl<H: Host, C: Coordinator> Default for WaitingRoom<H, C> {
     }
 }
 
-/// One of them: the partition of its coordinator, and the way to it.
+/// The coordinator's partition, and the channel for the reply.
 type Seat<H, C> = (i32, oneshot::Sender<PendingReply<H, C>>);
 
-/// A request that waits. Dropping it gives the wait up.
+/// The future of a delayed reply. Dropping it cancels the wait.
 pub struct Waiting<H: Host, C: Coordinator> {
     room: Rc<WaitingRoom<H, C>>,
     token: ReplyToken,
@@ -37,7 +38,8 @@ pub struct Waiting<H: Host, C: Coordinator> {
 }
 
 impl<H: Host, C: Coordinator> WaitingRoom<H, C> {
-    /// Waits for the answer to `token`; `NOT_COORDINATOR` if the broker stops, or the coordinator ends, before it comes.
+    /// Registers a waiter for `token`. It fails with `NOT_COORDINATOR` if the broker or the coordinator stops
+    /// first.
     pub fn enter(self: &Rc<Self>, partition: i32, token: ReplyToken) -> Waiting<H, C> {
         let (seat, reply) = oneshot::channel();
         if !self.is_closed.get() {
@@ -46,35 +48,33 @@ impl<H: Host, C: Coordinator> WaitingRoom<H, C> {
         Waiting { room: Rc::clone(self), token, reply }
     }
 
-    /// Answers a request that waits. One that has given up is not missed.
+    /// Delivers a reply, unless its waiter was cancelled.
     pub fn answer(&self, token: ReplyToken, reply: PendingReply<H, C>) {
         if let Some((_, seat)) = self.seats.borrow_mut().remove(&token) {
             let _ = seat.send(reply);
         }
     }
 
-    /// Ends all waits.
+    /// Fails all waiters.
     pub fn release(&self) {
         self.seats.borrow_mut().clear();
     }
 
-    /// Ends the waits for one partition's coordinator.
+    /// Fails the waiters of one partition.
     pub fn release_partition(&self, partition: i32) {
         self.seats.borrow_mut().retain(|_, (waits_for, _)| *waits_for != partition);
     }
 
-    /// Ends all waits, and lets nobody wait any more: the broker stops.
+    /// Fails all current and future waiters, at shutdown.
     pub fn close(&self) {
         self.is_closed.set(true);
         self.release();
     }
 
-    /// Requests that wait.
     pub fn len(&self) -> usize {
         self.seats.borrow().len()
     }
 
-    /// Whether none waits.
     pub fn is_empty(&self) -> bool {
         self.seats.borrow().is_empty()
     }

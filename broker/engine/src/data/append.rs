@@ -1,4 +1,5 @@
-//! Appends of one request on the shard that owns the logs: validate, give offsets, journal; then wait until it is durable.
+//! The appends of one produce request on the owning shard: validation, offset assignment, the journal write
+//! and the wait for acknowledgement.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -17,15 +18,14 @@ use crate::data::host::AppendHost;
 use crate::data::led_log::{Appended, Awaited, LedLog, NotAcknowledged};
 use crate::rejections::AppendFailure;
 
-/// Most bytes that the records of one compressed batch may come to.
+/// The maximum decompressed size of one batch, in bytes.
 pub const DECOMPRESSED_BATCH_MAX: usize = 128 << 20;
 
-/// What a producer wants appended to one partition.
+/// One partition of a produce request.
 #[derive(Debug)]
 pub struct PartitionAppend {
-    /// Where to.
     pub id: TopicIdPartition,
-    /// The leader's epoch by the metadata that the request was routed with.
+    /// The leader epoch in the metadata that the request was routed with.
     pub leader_epoch: LeaderEpoch,
     /// One record batch.
     pub records: Bytes,
@@ -33,23 +33,23 @@ pub struct PartitionAppend {
     pub verdict: Option<Box<Result<ValidatedBatch, AppendFailure>>>,
 }
 
-/// Rules of the whole request.
+/// Options that apply to the whole request.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendRules {
-    /// Whether the request's version knows zstd.
+    /// Whether the request's version supports zstd.
     pub allow_zstd: bool,
-    /// Whether anybody waits for the batches to be durable (acks is not 0).
+    /// Whether the response waits until the batches are durable (acks is not 0).
     pub wait_until_durable: bool,
-    /// Whether all in-sync replicas have to have them (acks is -1).
+    /// Whether the response waits for all in-sync replicas (acks is -1).
     pub acks_all: bool,
-    /// How long other replicas may take.
+    /// The replication timeout.
     pub timeout: Duration,
-    /// The transaction protocol (KIP-890) that the client speaks: 2, or 0 for the older ones.
+    /// The client's transaction protocol version (KIP-890): 2, or 0 for older ones.
     pub transaction_version: i16,
 }
 
 impl AppendRules {
-    /// For a batch of the broker's own, which all in-sync replicas must have.
+    /// Options for a batch that the broker itself writes with acks=all.
     pub(crate) fn replicated(timeout: Duration) -> AppendRules {
         AppendRules {
             allow_zstd: true,
@@ -61,7 +61,7 @@ impl AppendRules {
     }
 }
 
-/// Where a batch has gone.
+/// The result of a successful append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendSuccess {
     /// Offset of the first record.
@@ -85,18 +85,19 @@ impl From<BatchError> for AppendFailure {
 /// One partition's outcome.
 pub type AppendResult = Result<AppendSuccess, AppendFailure>;
 
-/// Appends all batches, in order, now or in their turn if the store has no room; answers when they are durable, in the order of `appends`.
+/// Appends all batches in order, after queueing if the store has no capacity. Resolves once they are
+/// acknowledged, with results in the order of `appends`.
 pub fn append_all<H: AppendHost>(
     host: &Rc<H>,
     appends: Few<PartitionAppend>,
     rules: AppendRules,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
-    // Whoever asked may be gone; the batches are appended all the same.
+    // The batches are appended even if the future is dropped.
     let begun = AppendQueue::call(host, move |host| append_now(host, &appends, rules));
     async move { begun.await.await }
 }
 
-/// Appends all batches now, for who is in an append job; the future answers when they are durable.
+/// Like `append_all`, but bypasses the queue. For callers that already run in an append job.
 pub fn append_now<H: AppendHost>(
     host: &Rc<H>,
     appends: &[PartitionAppend],
@@ -144,7 +145,7 @@ pub fn append_now<H: AppendHost>(
     }
 }
 
-/// What somebody is told whose batch is not safe.
+/// The error code for an unacknowledged batch.
 pub fn refusal_code(why: &NotAcknowledged) -> ErrorCode {
     match why {
         NotAcknowledged::Lost(_) => ErrorCode::KAFKA_STORAGE_ERROR,
@@ -223,7 +224,7 @@ fn validation_limits(config: &LogConfig, rules: AppendRules) -> ValidationLimits
     }
 }
 
-/// The codec that a batch has to be re-coded to, if the topic wants another than it has.
+/// The codec to recompress a batch with, if the topic's `compression.type` differs from the batch's codec.
 fn wanted_codec(topic: TopicCompression, batch: Compression) -> Option<Compression> {
     let wanted = match topic {
         TopicCompression::Producer => return None,

@@ -1,7 +1,9 @@
-//! Appends wait here, in order, while the store has no room: its cache of unflushed data is full, or its journal nearly so.
+//! Queues appends while the store has no capacity, because its cache of unflushed data is full or its journal
+//! is nearly full.
 //!
-//! A producer's batches must not overtake each other, so as long as one append waits all later ones of the shard wait behind it. What waits
-//! is charged to the memory budget of the connections that it came from, or lies in one of their few receive buffers, so the queue needs no bound of its own.
+//! A producer's batches must not be reordered, so once one append is queued, all later appends of the shard
+//! queue behind it. The queue needs no limit of its own: its batches are charged to the memory budget of
+//! their connections, or occupy one of their few receive buffers.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,7 +17,7 @@ use super::host::AppendHost;
 
 type Job<H> = Box<dyn FnOnce(&Rc<H>)>;
 
-/// The appends of one shard that wait for room.
+/// The FIFO queue of one shard's append jobs.
 pub struct AppendQueue<H> {
     waiting: RefCell<VecDeque<Job<H>>>,
 }
@@ -27,7 +29,7 @@ impl<H> Default for AppendQueue<H> {
 }
 
 impl<H: AppendHost> AppendQueue<H> {
-    /// Runs `job` now if nothing waits and the store has room; else in its turn.
+    /// Runs `job` immediately if the queue is empty and the store has capacity. Otherwise queues it.
     pub fn run(host: &Rc<H>, job: impl FnOnce(&Rc<H>) + 'static) {
         let mut waiting = host.append_queue().waiting.borrow_mut();
         if waiting.is_empty() && host.store().has_room() {
@@ -36,14 +38,16 @@ impl<H: AppendHost> AppendQueue<H> {
         }
         waiting.push_back(Box::new(job));
         let is_first = waiting.len() == 1;
-        // A spawned task is polled at once, and `drain` does not wait if the store is closing or full.
+        // Release the borrow first: a spawned task is polled immediately, and `drain` does not wait if the
+        // store is closing or full.
         drop(waiting);
         if is_first {
             host.spawn(drain(Rc::clone(host)).boxed_local());
         }
     }
 
-    /// As [`AppendQueue::run`], and answers with what the job returns. The job runs whether or not the answer is awaited.
+    /// Like [`AppendQueue::run`], but resolves with the job's result. The job runs even if the future is
+    /// dropped.
     pub fn call<R: 'static, F>(host: &Rc<H>, job: F) -> impl Future<Output = R> + use<R, F, H>
     where
         F: FnOnce(&Rc<H>) -> R + 'static,
@@ -56,22 +60,20 @@ impl<H: AppendHost> AppendQueue<H> {
         Either::Right(async move { answered.await.expect("every job runs") })
     }
 
-    /// Appends that wait.
     pub fn len(&self) -> usize {
         self.waiting.borrow().len()
     }
 
-    /// Whether none waits.
     pub fn is_empty(&self) -> bool {
         self.waiting.borrow().is_empty()
     }
 }
 
-/// Runs what waits, one after the other, until nothing does.
+/// Runs queued jobs in order until the queue is empty.
 async fn drain<H: AppendHost>(host: Rc<H>) {
     loop {
         host.store().wait_for_room().await;
-        // The front leaves the queue only after it has run: until then nobody may overtake it.
+        // A placeholder stays at the front while the job runs, so that no new job overtakes it.
         let job = host
             .append_queue()
             .waiting

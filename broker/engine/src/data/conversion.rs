@@ -1,7 +1,7 @@
-//! Records from and to message sets, for clients before Kafka 0.11. Only their requests come here.
+//! Converts between record batches and message sets, only for clients before Kafka 0.11.
 //!
-//! What is plain and small is converted at once. Anything else, above all what has to be compressed anew, is computed on the
-//! idle-priority threads of `broker_runtime::background`, so that the shard goes on meanwhile.
+//! Small uncompressed data is converted inline. Everything else, especially recompression, runs on the
+//! idle-priority threads of `broker_runtime::background`, so that it does not block the shard.
 
 use broker_runtime::Background;
 use broker_runtime::budget::{self, Budget};
@@ -10,20 +10,19 @@ use protocol::message_set::{Converted, DownConversion, UpConversion, down_conver
 use protocol::records::{BatchError, iter_batches};
 use protocol::wire::Few;
 
-/// Most bytes that the records of one batch or wrapper may come to: what [`crate::data::append`] takes.
+/// The maximum decompressed size of one batch or wrapper message. Matches the limit of
+/// [`crate::data::append`].
 pub const PLAIN_BYTES_MAX: usize = 128 << 20;
-/// So many plain bytes take less time than to ask another thread.
+/// Converting up to this many uncompressed bytes is cheaper than a handoff to another thread.
 const AT_ONCE_BYTES: usize = 64 << 10;
 
-/// A message set of a producer.
 pub struct Produced {
-    /// As it came.
     pub message_set: Bytes,
     /// The topic's `max.message.bytes`.
     pub max_message_bytes: usize,
 }
 
-/// A record batch of each message set, in their order.
+/// Up-converts each message set to one record batch, in order.
 pub async fn to_batches(background: &Background, produced: Vec<Produced>) -> Vec<Result<Bytes, BatchError>> {
     let bytes: usize = produced.iter().map(|one| one.message_set.len()).sum();
     let is_light = bytes <= AT_ONCE_BYTES && !produced.iter().any(|one| is_wrapper(&one.message_set));
@@ -41,11 +40,11 @@ pub async fn to_batches(background: &Background, produced: Vec<Produced>) -> Vec
 pub struct Fetched {
     /// Whole batches.
     pub slices: Few<Bytes>,
-    /// What the consumer wants of them.
     pub wanted: DownConversion,
 }
 
-/// Message sets of what was read for one request, in its order. All together they have at most `max_bytes`, but for the first message.
+/// Down-converts the batches of one fetch, in order. The results total at most `max_bytes`, except for the
+/// first message.
 pub async fn to_message_sets(
     background: &Background,
     fetched: Vec<Fetched>,
@@ -72,7 +71,7 @@ pub async fn to_message_sets(
     if is_light { convert() } else { background.run(convert).await }
 }
 
-/// What a conversion has made, noted as memory in use until its last slice is dropped.
+/// Charges a conversion's output to `budget` until its last slice is dropped.
 pub fn charged(budget: &Budget, made: Vec<u8>) -> Bytes {
     let mut charge = budget.charge();
     charge.grow_to(made.len());
@@ -111,8 +110,8 @@ mod tests {
     fn the_message_sets_of_one_answer_share_its_limit() {
         let background = Background::start(1).expect("threads");
         let three = (0..3).map(|_| fetched(10, Compression::None)).collect();
-        // 34 bytes of each message are not its value.
-        let sets = to_message_sets(&background, three, 134 * 15).now_or_never().expect("light");
+        // Each message has 34 bytes of overhead.
+        let sets = to_message_sets(&background, three, 134 * 15).now_or_never().expect("converted inline");
         let told = |set: Result<Converted, _>| set.map(|set| (set.message_set.len() / 134, set.next_offset));
         assert_eq!(sets.into_iter().map(told).collect::<Vec<_>>(), [Ok((10, 10)), Ok((5, 5)), Ok((0, 0))]);
     }

@@ -1,8 +1,11 @@
-//! Batches of another cluster on the shard that owns their log: each goes to the offset that it has there.
+//! Appends batches that are mirrored from another cluster, at their original offsets. Runs on the shard that
+//! owns the log.
 //!
-//! A plain producer cannot choose offsets, so this way is for who may act as a broker does. A batch has to begin where the log ends. That makes a repetition harmless,
-//! and of two who copy at once only one gets a batch in. Where the original has a gap (after compaction, for a transaction's marker) the sender puts an
-//! empty batch, as compaction leaves them. The batches belong to no producer and to no transaction: ids of producers in the other cluster mean others here.
+//! An ordinary producer cannot choose offsets, so this path requires a broker's permissions. Each batch must
+//! start at the log end offset. That makes retries harmless, and only one of two concurrent writers can
+//! append a given batch. The sender fills gaps in the source, from compaction or transaction markers, with
+//! empty batches like those that compaction leaves. The batches have no producer id and are not
+//! transactional, because the other cluster's producer ids would collide with local ones.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,44 +21,42 @@ use super::host::AppendHost;
 use super::led_log::{Appended, LedLog};
 use crate::rejections::AppendFailure;
 
-/// What is to be copied to one partition.
+/// The batches to copy to one partition.
 #[derive(Debug)]
 pub struct PartitionCopy {
-    /// Where to.
     pub id: TopicIdPartition,
-    /// The leader's epoch by the metadata that the request was routed with.
+    /// The leader epoch in the metadata that the request was routed with.
     pub leader_epoch: LeaderEpoch,
-    /// Batches, one behind the other. None are needed.
+    /// Zero or more concatenated batches.
     pub records: Bytes,
-    /// Where the log is to begin afterwards; negative to leave that as it is.
+    /// The new log start offset; negative to leave it unchanged.
     pub log_start_offset: i64,
-    /// How long other replicas may take.
+    /// The replication timeout.
     pub timeout: Duration,
 }
 
-/// What became of it.
 #[derive(Debug)]
 pub struct CopyOutcome {
-    /// Why not all of it is safe, if it is not.
+    /// `None` if the whole copy is committed.
     pub failure: Option<AppendFailure>,
-    /// Where the log ends; -1 if it was not looked at.
+    /// The log end offset after the copy; -1 if the log was not accessed.
     pub log_end_offset: i64,
 }
 
 impl CopyOutcome {
-    /// Nothing was tried.
+    /// A failure without a log end offset.
     pub fn refused(failure: AppendFailure) -> Self {
         CopyOutcome { failure: Some(failure), log_end_offset: -1 }
     }
 }
 
-/// The topic takes records from producers, and so from nobody else.
+/// The error for a copy to a topic that is not a mirror, and therefore accepts records only from producers.
 pub fn no_mirror() -> AppendFailure {
     let message = "The topic is not, or is no longer, a mirror of a topic in another cluster.";
     AppendFailure::explained(ErrorCode::POLICY_VIOLATION, message)
 }
 
-/// Appends the batches, now or when the store has room; answers when all in-sync replicas have them.
+/// Appends the batches once the store has capacity. Resolves when all in-sync replicas have them.
 pub fn copy<
     H: AppendHost,
     F: AsyncFnOnce(&Rc<H>, &storage::PartitionLog<H::Disk>, Offset) -> Result<Offset, ErrorCode>,
@@ -92,7 +93,7 @@ pub fn copy<
     }
 }
 
-/// Appends all batches, or those before the first that cannot be; the last one, if there are any and all were.
+/// Appends the batches in order, and stops at the first error. Returns the last append, if any.
 fn append<H: AppendHost>(
     host: &Rc<H>,
     copy: &PartitionCopy,
@@ -105,7 +106,7 @@ fn append<H: AppendHost>(
     }
     let limits = ValidationLimits {
         origin: Origin::Replication,
-        // The other cluster has looked at the records.
+        // The source cluster has validated the records.
         depth: Depth::Header,
         max_message_bytes: usize::MAX,
         ..ValidationLimits::default()
@@ -133,7 +134,7 @@ fn append<H: AppendHost>(
     Ok(last)
 }
 
-/// Whether a batch may stand at the end of a copy.
+/// Checks that a batch has no producer state and starts at the log end offset.
 fn check_place(batch: &BatchView<'_>, log_end: Offset) -> Result<(), AppendFailure> {
     if batch.has_producer_id() || batch.is_transactional() || batch.is_control() {
         let message = "A copied batch must not have a producer id, be transactional or be a control batch.";

@@ -1,4 +1,4 @@
-//! What a shard is to the way of records.
+//! What the data path needs from its shard.
 
 use std::rc::Rc;
 
@@ -16,24 +16,21 @@ use crate::node::BrokerInfo;
 use crate::rejections::Rejections;
 use crate::replication::Host;
 
-/// A shard to whose logs producers, or coordinators, append.
+/// A shard whose logs accept appends from producers or coordinators.
 pub trait AppendHost: Host {
-    /// The appends that wait for room.
+    /// The appends that wait for capacity in the store.
     fn append_queue(&self) -> &AppendQueue<Self>;
 
     /// The batches that this broker's logs have rejected.
     fn append_rejections(&self) -> &Rejections;
 
-    /// The cluster's metadata as far as the shard has heard. Do not hold it across a wait.
+    /// This shard's current metadata image. Do not hold it across an `await`.
     fn image(&self) -> Rc<MetadataImage>;
 
-    /// The broker's id.
     fn broker_id(&self) -> BrokerId;
 
-    /// Which shard this is.
     fn shard_id(&self) -> ShardId;
 
-    /// How many shards the broker has.
     fn count(&self) -> usize;
 
     /// The broker's data directories.
@@ -48,13 +45,14 @@ pub trait AppendHost: Host {
         self.log_dirs().locate(self.shard_id().0).0
     }
 
-    /// The position of the directory with this broker's replica; `None` if it has no replica, or an offline one.
+    /// The position of the directory with this broker's replica; `None` if it has no replica, or an offline
+    /// one.
     fn directory_of(&self, state: &PartitionImage) -> Option<usize> {
         let me = self.broker_id();
         self.log_dirs().position(state.directory_of(me)).filter(|_| state.replicas.contains(&me))
     }
 
-    /// The shard of the broker that has the log of a partition in this state.
+    /// The shard that owns the log of a partition in this state.
     fn owner(&self, id: &TopicIdPartition, state: &PartitionImage) -> ShardId {
         ShardId(self.log_dirs().owner(id, state, self.broker_id(), self.count()))
     }
@@ -70,7 +68,8 @@ pub trait AppendHost: Host {
         Some(self.owner(id, image.topic_by_id(id.topic_id)?.partition(id.partition)?))
     }
 
-    /// The shard to ask about a partition. For an unknown one, any shard can say that it has no such log.
+    /// The shard to route a partition's requests to. An unknown partition maps to this shard, since any shard
+    /// can report the error.
     fn owner_of(&self, id: &TopicIdPartition) -> ShardId {
         self.known_owner_of(id).unwrap_or_else(|| self.shard_id())
     }
@@ -78,26 +77,25 @@ pub trait AppendHost: Host {
     /// Whether the shard is being shut down.
     fn is_closing(&self) -> bool;
 
-    /// Counts what producers have sent to a partition.
+    /// Updates the produce metrics for a partition.
     fn count_received(&self, id: &TopicIdPartition, records: u64, bytes: u64);
 }
 
-/// A shard that takes records from clients and gives them out.
+/// A shard that serves produce and fetch requests.
 pub trait DataHost: AppendHost {
-    /// Memory for what is under way.
+    /// The memory budget for requests and responses in flight.
     fn budget(&self) -> &Budget;
 
-    /// What is the same on all shards.
+    /// State shared by all shards.
     fn info(&self) -> &BrokerInfo;
 
-    /// All settings as they were when the broker started.
+    /// The static settings.
     fn config(&self) -> &Config {
         &self.info().config
     }
 
-    /// The settings in force, with what was set at run time.
+    /// The effective settings, including dynamic configs.
     fn live(&self) -> Rc<LiveConfig>;
 
-    /// What is counted.
     fn metrics(&self) -> &ShardMetrics;
 }

@@ -1,7 +1,8 @@
-//! A log that this broker leads: append to it, then wait until that is acknowledged. "Is what I appended safe yet?" has its one answer here, for
-//! producers and for coordinators; callers translate the errors.
+//! Appends to a log that this broker leads, and waits for acknowledgement. Producers and coordinators share
+//! this logic, and map its errors to their own codes.
 //!
-//! An append is safe when its commit in the journal is durable, and where other brokers have replicas, when all that are in sync have it.
+//! An append is committed when its journal commit is durable and, for a replicated partition, all in-sync
+//! replicas have it.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -20,15 +21,15 @@ use crate::replication::{CommitOutcome, Host, Hosted, LeadError, replicas};
 /// A log that this broker leads.
 pub struct LedLog<D: Disk> {
     log: PartitionLog<D>,
-    /// Where other brokers have replicas, too: this broker's.
+    /// This broker's replica; `None` if the partition is not replicated.
     replica: Option<Rc<Hosted<D>>>,
 }
 
 impl<D: Disk> LedLog<D> {
-    /// The log, as it is held now.
+    /// Binds `log` to its current replica, if the partition is replicated.
     ///
     /// # Errors
-    /// Other brokers have replicas, and this broker's takes no part yet.
+    /// The partition is replicated, but this broker's replica has not started yet.
     pub fn of(host: &impl Host<Disk = D>, log: PartitionLog<D>) -> Result<Self, LeadError> {
         let replica = match log.is_replicated() {
             false => None,
@@ -40,17 +41,17 @@ impl<D: Disk> LedLog<D> {
         Ok(LedLog { log, replica })
     }
 
-    /// The log.
     pub fn log(&self) -> &PartitionLog<D> {
         &self.log
     }
 
-    /// Whether both append by the same way.
+    /// Whether both append through the same replica, or both without one.
     pub fn is_held_as(&self, other: &Self) -> bool {
         self.replica.as_ref().map(Rc::as_ptr) == other.replica.as_ref().map(Rc::as_ptr)
     }
 
-    /// What the log ends with, if others have replicas and may not have it: a new leader finds there what is not safe yet.
+    /// The log's last record as a pending append, if the high watermark has not passed it. A new leader uses
+    /// it to wait for the records that it inherited.
     pub fn tail(&self) -> Option<Appended<D>> {
         let replica = self.replica.clone()?;
         let offsets = self.log.offsets();
@@ -69,7 +70,7 @@ impl<D: Disk> LedLog<D> {
         Some(Appended { outcome, replica: Some(replica) })
     }
 
-    /// Appends a batch. `acks_all` says that somebody wants to hear when all in-sync replicas have it: then there must be enough of them.
+    /// Appends a batch. With `acks_all`, fails unless there are enough in-sync replicas.
     pub fn append<H: Host<Disk = D>>(
         &self,
         host: &Rc<H>,
@@ -86,9 +87,8 @@ impl<D: Disk> LedLog<D> {
     }
 }
 
-/// A batch that was appended.
+/// A batch that is appended, but possibly not yet committed.
 pub struct Appended<D: Disk> {
-    /// Where it has gone.
     pub outcome: AppendOutcome,
     replica: Option<Rc<Hosted<D>>>,
 }
@@ -100,7 +100,7 @@ impl<D: Disk> Clone for Appended<D> {
 }
 
 impl<D: Disk> Appended<D> {
-    /// Waits until it is safe; the other replicas may take so long.
+    /// Waits until the batch is committed. `timeout` limits the wait for replication.
     pub async fn acknowledged<H: Host<Disk = D>>(
         self,
         host: &Rc<H>,
@@ -113,31 +113,31 @@ impl<D: Disk> Appended<D> {
     }
 }
 
-/// Why an append does not count as safe.
+/// Why an append was not acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAcknowledged {
     /// The journal has failed: the broker is about to stop.
     #[error(transparent)]
     Lost(StorageError),
-    /// This broker leads no more; the next leader may have it or not.
+    /// This broker lost leadership. The next leader may or may not have the batch.
     #[error("this broker is no longer the leader of the partition")]
     NotLeader,
-    /// The other replicas need longer.
+    /// The followers did not replicate the batch in time.
     #[error("timed out waiting for the in-sync replicas")]
     Late,
-    /// So many replicas have fallen out of sync that it is not committed.
+    /// The ISR has become too small to commit the batch.
     #[error("not enough in-sync replicas")]
     NotEnoughReplicas,
 }
 
-/// Appends of one request that somebody waits for.
+/// The appends of one request that await acknowledgement.
 pub struct Awaited<D: Disk> {
-    /// The last commit that has to be durable here.
+    /// The latest journal commit that must be durable locally.
     commit: Option<CommitSeq>,
     replicated: Few<Replicated<D>>,
 }
 
-/// One that the other in-sync replicas have to have.
+/// An append that waits for the in-sync replicas.
 struct Replicated<D: Disk> {
     place: usize,
     end: Offset,
@@ -146,12 +146,11 @@ struct Replicated<D: Disk> {
 }
 
 impl<D: Disk> Awaited<D> {
-    /// None so far.
     pub fn new() -> Self {
         Awaited { commit: None, replicated: Few::new() }
     }
 
-    /// Adds one, by the place that it has in the request. Without `acks_all` it is enough that it is durable here.
+    /// Adds an append with its `index` in the request. Without `acks_all`, it only has to be durable locally.
     pub fn add(&mut self, place: usize, appended: Appended<D>, acks_all: bool) {
         match appended.replica.filter(|_| acks_all) {
             None => self.commit = self.commit.max(Some(appended.outcome.commit)),
@@ -163,10 +162,11 @@ impl<D: Disk> Awaited<D> {
         }
     }
 
-    /// Waits until they are safe; the places of those that are not, because the other replicas took longer than `timeout`, or for good.
+    /// Waits for all appends. Returns the index and error of each one that failed or was not replicated
+    /// within `timeout`.
     ///
     /// # Errors
-    /// The journal has failed: nothing is known of any of them.
+    /// The journal has failed, so the outcome of all appends is unknown.
     pub fn acknowledged<H: Host<Disk = D>>(
         mut self,
         host: &Rc<H>,
@@ -206,7 +206,7 @@ impl<D: Disk> Default for Awaited<D> {
 }
 
 impl<D: Disk> Replicated<D> {
-    /// What there is to say of it when it was waited for long enough.
+    /// The append's error after the request has timed out; `None` if it is committed.
     fn overdue(&self) -> Option<NotAcknowledged> {
         if self.replica.log.offsets().high_watermark >= self.end {
             return None;

@@ -1,16 +1,16 @@
-//! The way of records, on the shard that owns their log.
+//! The data path: appends and reads on the shard that owns the log.
 //!
-//! - [`host`]: what a shard is to it;
-//! - [`partitions`]: from what a client names to the log that has it;
-//! - `led_log`: a log that this broker leads: append, then wait until that is acknowledged;
-//! - [`append`]: the appends of one produce request; [`append_queue`]: appends that wait for room;
-//! - [`copy`]: batches of another cluster, which keep their offsets;
-//! - [`read`]: the reads of one fetch request, and the wait for more; [`sessions`]: fetch sessions (KIP-227);
-//! - [`conversion`]: records from and to the formats of clients before Kafka 0.11.
+//! - [`host`]: what the data path needs from its shard;
+//! - [`partitions`]: resolves the partitions of a request to their owning shards;
+//! - `leader_log`: appends to a log that this broker leads, and waits for acknowledgement;
+//! - [`append`]: the appends of one produce request; [`append_queue`]: appends that wait for capacity;
+//! - [`copy`]: batches mirrored from another cluster, which keep their offsets;
+//! - [`read`]: the reads of one fetch request, and the wait for data; [`sessions`]: fetch sessions (KIP-227);
+//! - [`conversion`]: conversion from and to the message formats before Kafka 0.11.
 //!
-//! How often the broker copies records in memory: small batches twice, from the receive buffer to the journal's and
-//! from there to the segment's; batches of 256 KiB and more once, to the segment's. A fetch copies only what is smaller
-//! than 1 KiB.
+//! Small batches are copied twice in memory: from the receive buffer to the journal's buffer, and from there
+//! to the segment's. Batches of 256 KiB or more are copied once, to the segment's buffer. A fetch copies only
+//! slices smaller than 1 KiB.
 
 pub mod append;
 pub mod append_queue;

@@ -1,4 +1,4 @@
-//! From what a client names to the log that has it: topic, partition, leader, owner shard.
+//! Resolves the topics and partitions of a request to their ids, leader epochs and owning shards.
 
 use std::rc::Rc;
 
@@ -11,27 +11,23 @@ use uuid::Uuid;
 
 use super::host::AppendHost;
 
-/// A partition that this broker leads, or at least holds.
+/// A partition that this broker leads, or at least has a replica of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LedPartition {
-    /// Its id.
     pub id: TopicIdPartition,
-    /// The epoch of its leader.
     pub leader_epoch: LeaderEpoch,
-    /// The shard that has its log.
+    /// The shard that owns the log.
     pub owner: ShardId,
 }
 
 /// A partition of which this broker has a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeldPartition {
-    /// Its id.
     pub id: TopicIdPartition,
-    /// The epoch of its leader.
     pub leader_epoch: LeaderEpoch,
     /// Whether the leader is this broker.
     pub is_led: bool,
-    /// The shard that has its log.
+    /// The shard that owns the log.
     pub owner: ShardId,
 }
 
@@ -45,9 +41,7 @@ impl HeldPartition {
 /// A topic as a request names it: by name, or by id in newer versions (KIP-516).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TopicName<'a> {
-    /// By name.
     Name(&'a str),
-    /// By id.
     Id(Uuid),
 }
 
@@ -61,12 +55,13 @@ pub fn find_topic<'i>(image: &'i MetadataImage, name: TopicName<'_>) -> Result<&
     }
 }
 
-/// Whether there is such a partition, whoever leads it.
+/// Whether the partition exists on any broker.
 pub fn exists(image: &MetadataImage, topic: &str, partition: i32) -> bool {
     image.topic(topic).is_some_and(|topic| topic.partition(PartitionId(partition)).is_some())
 }
 
-/// Finds a partition of `topic` that this broker leads; `UNKNOWN_TOPIC_OR_PARTITION` or `NOT_LEADER_OR_FOLLOWER` if it does not.
+/// Finds a partition of `topic` that this broker leads; `UNKNOWN_TOPIC_OR_PARTITION` or
+/// `NOT_LEADER_OR_FOLLOWER` if it does not.
 pub fn find_led(
     shard: &Rc<impl AppendHost>,
     topic: &TopicImage,
@@ -76,7 +71,8 @@ pub fn find_led(
     is_led.then_some(LedPartition { id, leader_epoch, owner }).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
-/// Finds a partition of `topic` that this broker leads or follows; `UNKNOWN_TOPIC_OR_PARTITION` or `NOT_LEADER_OR_FOLLOWER` if it does neither.
+/// Finds a partition of `topic` that this broker leads or follows; `UNKNOWN_TOPIC_OR_PARTITION` or
+/// `NOT_LEADER_OR_FOLLOWER` if it does neither.
 pub fn find_held(
     shard: &Rc<impl AppendHost>,
     topic: &TopicImage,
@@ -98,7 +94,7 @@ pub fn find_held(
     })
 }
 
-/// Checks the leader epoch that a client believes in (KIP-320); -1 is no belief.
+/// Checks the client's current leader epoch (KIP-320). -1 skips the check.
 pub fn check_leader_epoch(client: i32, current: LeaderEpoch) -> Result<(), ErrorCode> {
     match client {
         -1 => Ok(()),
@@ -108,14 +104,15 @@ pub fn check_leader_epoch(client: i32, current: LeaderEpoch) -> Result<(), Error
     }
 }
 
-/// Items of a request for each shard that has any.
+/// Request items grouped by shard, without empty groups.
 pub type ByOwner<T> = Few<(ShardId, Few<T>)>;
 
-/// Items of a request sorted by the shard that they are for, each with its place in the request.
+/// Groups request items by their owning shard, preserving their order within each group.
 pub fn by_owner<T>(items: impl IntoIterator<Item = (ShardId, T)>) -> ByOwner<T> {
     let mut groups: ByOwner<T> = Few::new();
     for (owner, item) in items {
-        // There are no more groups than cores, and neighbours mostly have one owner.
+        // A linear search suffices: there is at most one group per core, and adjacent items usually have the
+        // same owner.
         match groups.iter_mut().rev().find(|(known, _)| *known == owner) {
             Some((_, group)) => group.push(item),
             None => groups.push((owner, Few::one(item))),

@@ -1,7 +1,7 @@
-//! Reads of one fetch request on the shard that owns the logs, and the wait for more.
+//! The reads of one fetch request on the owning shard, and the wait for more data.
 //!
-//! Leaders and followers serve them alike, each up to the high watermark that it knows; a leader may send a consumer to a follower in its rack
-//! instead (KIP-392).
+//! Leaders and followers both serve reads, each up to its own high watermark. A leader may instead redirect a
+//! consumer to a follower in its rack (KIP-392).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::data::host::DataHost;
 /// How long a read waits for memory.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
-/// What a reader may see.
+/// A consumer's `isolation.level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// Everything below the high watermark.
@@ -37,7 +37,7 @@ impl Isolation {
         if level == 1 { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
     }
 
-    /// The end of what the reader may see.
+    /// The exclusive upper bound of the visible offsets.
     pub fn end(self, offsets: &LogOffsets) -> Offset {
         match self {
             Isolation::ReadUncommitted => offsets.high_watermark,
@@ -49,23 +49,20 @@ impl Isolation {
 /// One partition of a fetch.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionRead {
-    /// Which.
     pub id: TopicIdPartition,
-    /// The leader's epoch by the metadata that the request was routed with.
+    /// The leader epoch in the metadata that the request was routed with.
     pub leader_epoch: LeaderEpoch,
-    /// Whether this broker is the leader, by the same metadata.
+    /// Whether this broker is the leader in that metadata.
     pub is_led: bool,
-    /// Where to read from.
     pub fetch_offset: i64,
     /// Epoch of the last record that the client has (KIP-595); -1: unknown.
     pub last_fetched_epoch: i32,
-    /// Most bytes.
     pub max_bytes: usize,
 }
 
 impl PartitionRead {
-    /// Where to read from, if that is within the log. It may be beyond the high watermark: readers come with what they got from another replica, which
-    /// knew more of what is committed, and wait here until this one knows it, too.
+    /// Returns the fetch offset if it is within the log. It may exceed the high watermark: a consumer that
+    /// has read from a replica with a higher one waits until this replica catches up.
     fn offset_in(&self, offsets: &LogOffsets) -> Result<Offset, ErrorCode> {
         let from = Offset(self.fetch_offset);
         let is_in = offsets.log_start_offset <= from && from <= offsets.log_end_offset;
@@ -73,7 +70,7 @@ impl PartitionRead {
     }
 }
 
-/// What a partition's read came to.
+/// The result of reading one partition.
 #[derive(Debug, Clone)]
 pub struct ReadResult {
     /// Error, or `NONE`.
@@ -84,22 +81,22 @@ pub struct ReadResult {
     pub last_stable_offset: i64,
     /// Log start offset, or -1.
     pub log_start_offset: i64,
-    /// The client's log parts from ours here: (epoch, end offset).
+    /// The epoch and end offset at which the client's log diverges from this one.
     pub diverging: Option<(i32, i64)>,
-    /// The follower that the client had better read from.
+    /// The follower that the client should fetch from instead.
     pub preferred_read_replica: Option<BrokerId>,
     /// Whole batches.
     pub slices: Few<Bytes>,
     /// Bytes in `slices`.
     pub bytes: usize,
-    /// Aborted transactions that have records there, for who reads committed records only.
+    /// The aborted transactions that overlap the batches. Set only for read_committed.
     pub aborted: Option<Vec<AbortedTransaction>>,
-    /// There are records, but they have yet to arrive from the bucket.
+    /// Whether the requested records are still being downloaded from tiered storage.
     pub is_downloading: bool,
 }
 
 impl ReadResult {
-    /// The row of a partition that could not be read.
+    /// The result for a partition that could not be read.
     pub fn failed(error: ErrorCode) -> Self {
         Self {
             error,
@@ -115,7 +112,7 @@ impl ReadResult {
         }
     }
 
-    /// The row of a partition without records.
+    /// A successful result without records.
     fn empty(offsets: &LogOffsets) -> Self {
         Self {
             high_watermark: offsets.high_watermark.0,
@@ -125,7 +122,7 @@ impl ReadResult {
         }
     }
 
-    /// Whether the request must be answered at once because of this partition.
+    /// Whether this result requires an immediate response.
     pub fn is_urgent(&self) -> bool {
         self.error != ErrorCode::NONE || self.diverging.is_some() || self.preferred_read_replica.is_some()
     }
@@ -139,40 +136,40 @@ impl ReadResult {
     }
 }
 
-/// Which of the partitions that have data yield at least one whole batch.
+/// Which partitions with data return at least one batch, even if it exceeds the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Minimum {
-    /// None: the partitions of other shards use up the request's limit.
+    /// No partition, because those of other shards exhaust the request's limit.
     Nothing,
-    /// The first.
+    /// Only the first partition with data.
     First,
-    /// Each, until the limit is reached.
+    /// Every partition, until the request's limit is reached.
     Each,
 }
 
 /// Limits of a whole request, or of a shard's part of it.
 #[derive(Debug, Clone)]
 pub struct ReadLimits {
-    /// Most bytes of all partitions together.
+    /// The size limit for all partitions together.
     pub max_bytes: usize,
-    /// What the reader may see.
     pub isolation: Isolation,
-    /// Where the reader is, if leaders look whether a follower is nearer.
+    /// The consumer's rack, if leaders select preferred read replicas.
     pub rack: Option<Arc<str>>,
     /// Which partitions yield a batch even if it exceeds the limits.
     pub minimum: Minimum,
 }
 
-/// What a shard has read, and the memory that it takes: to be held until the last slice is sent.
+/// The results of one shard's reads, and their memory permit. Hold it until the last slice is sent.
 #[derive(Debug)]
 pub struct ShardReads {
-    /// In the order of the partitions asked for.
+    /// In request order.
     pub results: Few<ReadResult>,
-    /// Taken from the budget of the shard that has read.
+    /// Acquired from the budget of the reading shard.
     pub permit: Option<Permit>,
 }
 
-/// Reads the partitions like [`read_all`] if they have at most `share` bytes. Otherwise reads nothing, and returns about how much each has.
+/// Reads the partitions like [`read_all`] if they have at most `share` bytes. Otherwise reads nothing, and
+/// returns an estimate of the available bytes of each.
 pub async fn read_within<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,
@@ -189,8 +186,9 @@ pub async fn read_within<H: DataHost>(
 
 /// Reads the partitions in order.
 ///
-/// What is read is charged to the shard's memory budget first. If the budget stays short for [`BUDGET_WAIT`] the answer is empty rather than
-/// late: two requests that each hold memory of one shard and wait for another's would wait for each other.
+/// The data is charged to the shard's memory budget first. If no memory is available within [`BUDGET_WAIT`],
+/// the results are empty. Otherwise, two requests that each hold memory of one shard and wait for another's
+/// would deadlock.
 pub async fn read_all<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,
@@ -227,7 +225,8 @@ pub async fn read_all<H: DataHost>(
             && !is_first
             && wanted.is_cold(limits.isolation)
         {
-            // What is left is less than a batch. Each further partition would read from the disk to find that out.
+            // The remaining limit is smaller than a batch. Each further partition would need a disk read to
+            // find that out.
             left = 0;
         }
         is_first &= result.bytes == 0 || (limits.minimum == Minimum::Each && left > 0);
@@ -236,7 +235,7 @@ pub async fn read_all<H: DataHost>(
     ShardReads { results, permit }
 }
 
-/// What the partitions would yield now, at most the limit; at least 1 if there is anything.
+/// The bytes available in all partitions, capped at the limit, but at least 1 if there is any data.
 fn available_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> usize {
     let enough = limits.max_bytes.max(1);
     let mut available = 0;
@@ -249,7 +248,8 @@ fn available_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> us
     available
 }
 
-/// The largest batch that may have to be read from disk although it exceeds the limits, or 0. Readers share the batches in memory.
+/// The largest batch that may have to be read from disk although it exceeds the limits, or 0. Readers share
+/// the batches in memory.
 async fn oversized_batch_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadLimits) -> usize {
     let partitions = match limits.minimum {
         Minimum::Nothing => 0,
@@ -272,7 +272,7 @@ async fn oversized_batch_bytes<D: Disk>(wanted: &[WantedRead<D>], limits: &ReadL
 struct WantedRead<D: Disk> {
     read: PartitionRead,
     log: Option<PartitionLog<D>>,
-    /// The follower that the client is sent to instead.
+    /// The follower that the client is redirected to.
     preferred_read_replica: Option<BrokerId>,
 }
 
@@ -281,7 +281,7 @@ impl<D: Disk> WantedRead<D> {
         Self { read, log: shard.store().partition(&read.id), preferred_read_replica: None }
     }
 
-    /// Finds a follower in the reader's rack, if this is the leader and there is one that has what is wanted.
+    /// On the leader, selects a follower in the consumer's rack that has the fetch offset.
     fn look_for_nearer(&mut self, shard: &impl DataHost<Disk = D>, rack: &str) {
         let Some(log) = self.log.as_ref().filter(|log| self.read.is_led && log.is_replicated()) else {
             return;
@@ -296,7 +296,7 @@ impl<D: Disk> WantedRead<D> {
         }
     }
 
-    /// What it would yield now; `None` if it has something else to tell.
+    /// The readable bytes; `None` if the read would return an error or a redirect.
     fn available_bytes(&self, isolation: Isolation) -> Option<usize> {
         if self.preferred_read_replica.is_some() {
             return None;
@@ -307,7 +307,7 @@ impl<D: Disk> WantedRead<D> {
         log.available_bytes(from, isolation.end(&offsets), self.read.max_bytes.max(1)).ok()
     }
 
-    /// Whether it has data to yield that is only on disk.
+    /// Whether the partition has readable data that is only on disk.
     fn is_cold(&self, isolation: Isolation) -> bool {
         self.log.as_ref().is_some_and(|log| !log.is_in_memory(Offset(self.read.fetch_offset)))
             && self.available_bytes(isolation).is_some_and(|bytes| bytes > 0)
@@ -337,7 +337,7 @@ impl<D: Disk> WantedRead<D> {
         let from = read.offset_in(&offsets)?;
         let end = isolation.end(&offsets);
         result.is_downloading = log.is_downloading(from);
-        // Without room, a remote read still reports a failed download.
+        // Even with a limit of zero, a remote read reports a failed download.
         if from < end && (max_bytes > 0 || at_least_one || log.is_remote(from)) {
             let outcome = log.read(from, end, max_bytes, at_least_one).await.map_err(|error| error.code())?;
             if matches!(isolation, Isolation::ReadCommitted) {
@@ -352,13 +352,13 @@ impl<D: Disk> WantedRead<D> {
         Ok(result)
     }
 
-    /// Whether this broker is a stale leader of the partition: there may be more elsewhere.
+    /// Whether this broker is a stale leader of the partition, so that another broker may have newer records.
     fn has_stale_leader(&self, shard: &impl DataHost<Disk = D>) -> bool {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
         is_replicated && shard.replicas().get(&self.read.id).is_some_and(|hosted| hosted.is_stale_leader())
     }
 
-    /// Whether the partition has had another leader elected since the request was routed.
+    /// Whether the leader epoch has changed since the request was routed.
     fn is_outdated(&self, shard: &impl DataHost<Disk = D>) -> bool {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
         is_replicated && {
@@ -370,8 +370,9 @@ impl<D: Disk> WantedRead<D> {
     }
 }
 
-/// KIP-595: a client whose last record's epoch ended earlier here has records that we do not have. Of an epoch that is not known here nobody can say whether the
-/// client's log goes on in this one: OFFSET_OUT_OF_RANGE, as for an offset that consumers cannot read any more.
+/// Detects log divergence (KIP-595): if the client's last fetched epoch ends earlier in this log, the client
+/// has records that this log lacks. Divergence cannot be determined for an unknown epoch, which yields
+/// OFFSET_OUT_OF_RANGE, as does an offset below the log start.
 fn diverging_end<D: Disk>(
     log: &PartitionLog<D>,
     read: &PartitionRead,
@@ -389,7 +390,8 @@ fn diverging_end<D: Disk>(
     Ok(diverges.then_some((epoch.0, end.0)))
 }
 
-/// Returns as soon as the partitions have `threshold` readable bytes or more together, or one of them cannot be read any more or has another leader.
+/// Waits until the partitions have at least `threshold` readable bytes in total, or one of them becomes
+/// unreadable or changes its leader.
 pub async fn wait_for_bytes<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,
@@ -401,7 +403,7 @@ pub async fn wait_for_bytes<H: DataHost>(
     loop {
         let mut available = 0;
         for wanted in &wanted {
-            // Registered before looking, so that what comes in between is not missed.
+            // Subscribe before checking, so that no wakeup is missed.
             if let Some(log) = &wanted.log {
                 log.subscribe(&signal);
             }

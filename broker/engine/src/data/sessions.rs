@@ -1,13 +1,14 @@
-//! Fetch sessions (KIP-227): which partitions a consumer follows, remembered between its requests.
+//! Fetch sessions (KIP-227), which cache a consumer's partitions between requests.
 //!
-//! A consumer of many partitions names them once; later requests carry only what changed, and answers only the
-//! partitions that have news. [`FetchSessions`] is a pure core: [`FetchSessions::begin`] turns a request into the
-//! list of partitions to read, [`FetchSessions::finish`] filters the results into what the answer carries. It does
-//! no I/O, and time is an argument.
+//! A consumer lists its partitions once. Later requests and responses carry only the partitions that have
+//! changed. [`FetchSessions`] is a pure core: [`FetchSessions::begin`] turns a request into the list of
+//! partitions to read, and [`FetchSessions::finish`] selects the results for the response. It does no I/O,
+//! and time is an argument.
 //!
-//! Each shard keeps the sessions of its own connections, and a connection that moves to another shard takes its session along; a client whose next
-//! connection lands on another shard is told `FETCH_SESSION_ID_NOT_FOUND` and starts anew, as the protocol provides. Slots and the partitions that all
-//! sessions together remember are bounded; when there is no room a session is declined (id 0), which is legal.
+//! Each shard holds the sessions of its own connections, and a session moves with its connection. A client
+//! that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND` and creates a new session, as the
+//! protocol specifies. The numbers of sessions and of cached partitions are limited. When the cache is full,
+//! a new session is declined with id 0, which the protocol allows.
 //!
 //! Source: KIP-227, `org.apache.kafka.server.FetchSession`.
 
@@ -24,9 +25,7 @@ use uuid::Uuid;
 /// How a request names a topic: by name up to version 12, by id from version 13.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TopicRef {
-    /// By name.
     Name(Arc<str>),
-    /// By id.
     Id(Uuid),
 }
 
@@ -35,63 +34,60 @@ pub enum TopicRef {
 pub struct FetchPartition {
     /// The topic, as the client named it.
     pub topic: TopicRef,
-    /// Partition number.
     pub partition: i32,
     /// The leader epoch that the client knows; -1: unknown.
     pub current_leader_epoch: i32,
-    /// First offset wanted.
     pub fetch_offset: i64,
     /// Epoch of the last record that the client holds (KIP-595); -1: unknown.
     pub last_fetched_epoch: i32,
-    /// Most bytes for this partition.
     pub max_bytes: i32,
 }
 
 impl FetchPartition {
-    /// Whether a session may keep it. Sessions are limited by their number of partitions, which bounds their memory only if names are short.
+    /// Whether a session may keep it. Sessions are limited by their number of partitions, which bounds their
+    /// memory only if names are short.
     fn is_cacheable(&self) -> bool {
         !matches!(&self.topic, TopicRef::Name(name) if name.len() > MAX_NAME_LENGTH)
     }
 }
 
-/// What the session needs to know of one partition's result.
+/// The parts of a partition's result that determine whether an incremental response includes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionNews {
-    /// Error of this partition.
     pub error: ErrorCode,
-    /// High watermark in the answer; -1 with an error.
+    /// The high watermark in the response; -1 with an error.
     pub high_watermark: i64,
-    /// Log start offset in the answer; -1 with an error.
+    /// The log start offset in the response; -1 with an error.
     pub log_start_offset: i64,
-    /// Bytes of records in the answer.
+    /// The size of the records in the response.
     pub bytes: usize,
-    /// The answer names a diverging epoch or a preferred replica.
+    /// Whether the response has a diverging epoch or a preferred read replica.
     pub has_hint: bool,
 }
 
 /// Identifies a session within the shard.
 pub type SessionId = i32;
 
-/// How a request is answered: which partitions to read, and what [`FetchSessions::finish`] has to do.
+/// The partitions to read for a request, and the session context for [`FetchSessions::finish`].
 #[derive(Debug)]
 pub struct FetchPlan {
-    /// Partitions to read, in order of service.
+    /// The partitions, in read order.
     pub partitions: Few<FetchPartition>,
     kind: PlanKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PlanKind {
-    /// No session: everything is answered, id 0.
+    /// The response includes all partitions, and has session id 0.
     Sessionless,
     /// A full fetch that may start a session.
     Full,
-    /// Only news is answered.
+    /// The response includes only changed partitions.
     Incremental(SessionId),
 }
 
 impl FetchPlan {
-    /// The session that the request goes on with; 0: none.
+    /// The session that the request continues, or 0.
     pub fn session_id(&self) -> SessionId {
         match self.kind {
             PlanKind::Incremental(session_id) => session_id,
@@ -99,7 +95,7 @@ impl FetchPlan {
         }
     }
 
-    /// Whether this answer leaves out partitions without news.
+    /// Whether the response omits unchanged partitions.
     pub fn is_incremental(&self) -> bool {
         matches!(self.kind, PlanKind::Incremental(_))
     }
@@ -108,9 +104,9 @@ impl FetchPlan {
 /// Limits of a shard's session cache.
 #[derive(Debug, Clone, Copy)]
 pub struct SessionLimits {
-    /// Most sessions (`max.incremental.fetch.session.cache.slots`).
+    /// The maximum number of sessions (`max.incremental.fetch.session.cache.slots`).
     pub slots: usize,
-    /// Most partitions that all sessions together remember.
+    /// The maximum number of cached partitions across all sessions.
     pub partitions: usize,
     /// A session idle for longer, in ms, may be evicted by any other (Kafka: 120,000).
     pub evict_idle_ms: i64,
@@ -127,7 +123,7 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
     /// Partitions named in the request.
     pub partitions: Few<FetchPartition>,
-    /// Partitions to forget.
+    /// Partitions to remove from the session.
     pub forgotten: Vec<(TopicRef, i32)>,
 }
 
@@ -146,7 +142,7 @@ struct Session {
     next_epoch: i32,
     uses_topic_ids: bool,
     last_used_ms: MonotonicMs,
-    /// Order of service: those that returned data go to the end.
+    /// The read order. Partitions that return data move to the end.
     order: BTreeMap<u64, Cached>,
     positions: AHashMap<Key, u64>,
     next_position: u64,
@@ -170,7 +166,7 @@ impl Session {
         }
     }
 
-    /// Records what is being answered; returns whether it is news.
+    /// Records a partition's result, and returns whether the response must include it.
     fn observe(&mut self, key: &Key, news: &PartitionNews) -> bool {
         let Some(&position) = self.positions.get(key) else {
             return true;
@@ -181,7 +177,7 @@ impl Session {
             || news.has_hint
             || news.high_watermark != cached.high_watermark
             || news.log_start_offset != cached.log_start_offset;
-        // After an error the partition is told again as soon as it is well.
+        // Reset the offsets after an error, so that the partition is included again when it recovers.
         let failed = news.error != ErrorCode::NONE;
         cached.high_watermark = if failed { -1 } else { news.high_watermark };
         cached.log_start_offset = if failed { -1 } else { news.log_start_offset };
@@ -195,7 +191,7 @@ impl Session {
     }
 }
 
-/// A session on its way to another shard.
+/// A session that is moving to another shard.
 #[derive(Debug)]
 pub struct MovedSession {
     id: SessionId,
@@ -208,7 +204,7 @@ pub struct FetchSessions {
     limits: SessionLimits,
     sessions: AHashMap<SessionId, Session>,
     cached_partitions: usize,
-    /// Ids are `shard + n * shards`, so that two shards never give out the same one.
+    /// Ids are `shard + n * shards`, so that they are unique across shards.
     next_id: SessionId,
     stride: SessionId,
 }
@@ -221,23 +217,22 @@ impl FetchSessions {
         Self { limits, sessions: AHashMap::new(), cached_partitions: 0, next_id: first, stride }
     }
 
-    /// Sessions that are open.
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether no session is open.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// Partitions that all sessions together remember.
+    /// The number of cached partitions across all sessions.
     pub fn cached_partitions(&self) -> usize {
         self.cached_partitions
     }
 
-    /// Decides which partitions a request reads. An error is the whole answer's error code, with an empty body:
-    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`.
+    /// Determines which partitions a request reads. An error is the top-level code of an otherwise empty
+    /// response: `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or
+    /// `FETCH_SESSION_TOPIC_ID_ERROR`.
     pub fn begin(&mut self, request: SessionRequest, now_ms: MonotonicMs) -> Result<FetchPlan, ErrorCode> {
         const INITIAL_EPOCH: i32 = 0;
         const FINAL_EPOCH: i32 = -1;
@@ -269,15 +264,15 @@ impl FetchSessions {
         let partitions: Few<_> = session.order.values().map(|cached| cached.request.clone()).collect();
         self.cached_partitions = self.cached_partitions + after - before;
         if after == 0 || !is_cacheable || self.cached_partitions > self.limits.partitions {
-            // Nothing left to follow, or grown beyond what we remember for others: answer in full, end the session.
+            // The session is empty or exceeds the cache's limits: close it and send a full response.
             self.remove(request.session_id);
             return Ok(FetchPlan { partitions, kind: PlanKind::Sessionless });
         }
         Ok(FetchPlan { partitions, kind: PlanKind::Incremental(request.session_id) })
     }
 
-    /// Decides which results the answer carries (`include[i]` belongs to `plan.partitions[i]`) and under which
-    /// session id. `news` is in the plan's order.
+    /// Determines the response's session id and the partitions that it includes. `results` and `include` are
+    /// in the order of `plan.partitions`.
     pub fn finish(
         &mut self,
         plan: &FetchPlan,
@@ -285,7 +280,7 @@ impl FetchSessions {
         uses_topic_ids: bool,
         now_ms: MonotonicMs,
     ) -> FinishedFetch {
-        assert_eq!(plan.partitions.len(), news.len(), "one result for each partition asked for");
+        assert_eq!(plan.partitions.len(), news.len(), "one result for each requested partition");
         match plan.kind {
             PlanKind::Sessionless => FinishedFetch { session_id: 0, include: all_of(news) },
             PlanKind::Full => {
@@ -300,7 +295,8 @@ impl FetchSessions {
                         .zip(news)
                         .map(|(p, news)| session.observe(&(p.topic.clone(), p.partition), news))
                         .collect(),
-                    // Evicted while the request was parked: the answer stays truthful, the next one starts anew.
+                    // The session was evicted while the request was delayed. Send a full response; the client
+                    // then creates a new session.
                     None => all_of(news),
                 };
                 FinishedFetch { session_id, include }
@@ -340,8 +336,8 @@ impl FetchSessions {
         id
     }
 
-    /// Makes room for a session of `wanted` partitions: the least recently used gives way if it has been idle for
-    /// long, or if it is smaller than the newcomer.
+    /// Frees capacity for a new session by evicting least recently used sessions, as long as they are idle or
+    /// smaller than the new one. Returns whether it fits.
     fn make_room(&mut self, wanted: usize, now_ms: MonotonicMs) -> bool {
         if wanted > self.limits.partitions || self.limits.slots == 0 {
             return false;
@@ -370,14 +366,15 @@ impl FetchSessions {
         }
     }
 
-    /// Lets go of a session, for good or because its connection moves to another shard; none if there is none.
+    /// Removes and returns a session, to close it or to move it to another shard.
     pub fn release(&mut self, id: SessionId) -> Option<MovedSession> {
         let session = self.sessions.remove(&id)?;
         self.cached_partitions -= session.order.len();
         Some(MovedSession { id, session })
     }
 
-    /// Takes over what another shard has let go of, under the same id. Where there is no room the client is told to start anew.
+    /// Inserts a session from another shard under the same id. If it does not fit, it is dropped and the
+    /// client has to create a new one.
     pub fn adopt(&mut self, moved: MovedSession, now_ms: MonotonicMs) {
         let partitions = moved.session.order.len();
         if self.make_room(partitions, now_ms) {
@@ -391,16 +388,15 @@ impl FetchSessions {
     }
 }
 
-/// What the answer to a fetch carries.
+/// The session's contribution to a fetch response.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FinishedFetch {
-    /// `session_id` of the answer; 0: no session.
+    /// The response's `session_id`; 0 without a session.
     pub session_id: SessionId,
-    /// Which of the plan's partitions the answer names.
+    /// Whether the response includes each of the plan's partitions.
     pub include: Few<bool>,
 }
 
-/// The answer names every partition.
 fn all_of(news: &[PartitionNews]) -> Few<bool> {
     news.iter().map(|_| true).collect()
 }
@@ -436,7 +432,7 @@ mod tests {
         let plan = there.begin(request(id, 1, vec![]), MonotonicMs(0)).expect("the next epoch");
         assert_eq!((plan.is_incremental(), plan.partitions.len()), (true, 3));
         let finished = there.finish(&plan, &[quiet(0), quiet(0), quiet(5)], true, MonotonicMs(0));
-        assert_eq!(finished.include, [false, false, true], "what the client has been told came along");
+        assert_eq!(finished.include, [false, false, true], "the cached offsets moved with the session");
         assert_eq!(
             here.begin(request(id, 2, vec![]), MonotonicMs(0)).unwrap_err(),
             ErrorCode::FETCH_SESSION_ID_NOT_FOUND
@@ -501,7 +497,7 @@ mod tests {
         let with_data = PartitionNews { bytes: 10, high_watermark: 1, ..quiet(1) };
         let finished = sessions.finish(&plan, &[quiet(0), with_data, quiet(0)], true, MonotonicMs(1));
         assert_eq!(finished.include, vec![false, true, false]);
-        // The one that returned data is served last next time.
+        // The partition that returned data is read last in the next fetch.
         let plan = sessions.begin(request(id, 2, vec![]), MonotonicMs(2)).unwrap();
         assert_eq!(plan.partitions.iter().map(|p| p.partition).collect::<Vec<_>>(), vec![0, 2, 1]);
     }
@@ -547,7 +543,7 @@ mod tests {
         let mut by_name = request(id, 1, vec![]);
         by_name.uses_topic_ids = false;
         assert_eq!(code(sessions.begin(by_name, MonotonicMs(0))), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
-        // None of the refusals has moved the session on.
+        // The rejected requests have not advanced the session epoch.
         assert!(sessions.begin(request(id, 1, vec![]), MonotonicMs(0)).is_ok());
     }
 
@@ -572,10 +568,10 @@ mod tests {
         let first = open(&mut sessions, 5, 0);
         let second = open(&mut sessions, 5, 1);
         assert_eq!(open(&mut sessions, 5, 2), 0, "neither idle nor smaller: declined");
-        assert_ne!(open(&mut sessions, 6, 3), 0, "larger than the oldest: it gives way");
+        assert_ne!(open(&mut sessions, 6, 3), 0, "larger than the oldest, which is evicted");
         assert!(sessions.begin(request(first, 1, vec![]), MonotonicMs(4)).is_err());
         assert!(sessions.begin(request(second, 1, vec![]), MonotonicMs(5)).is_ok());
-        assert_ne!(open(&mut sessions, 1, 200_000), 0, "idle for two minutes: it gives way");
+        assert_ne!(open(&mut sessions, 1, 200_000), 0, "a session idle for two minutes is evicted");
     }
 
     #[test]
@@ -585,7 +581,7 @@ mod tests {
         let id = open(&mut sessions, 90, 0);
         let grow = request(id, 1, (90..150).map(|n| partition(n, 0)).collect());
         let plan = sessions.begin(grow, MonotonicMs(1)).unwrap();
-        assert_eq!(plan.partitions.len(), 150, "the request itself is still answered in full");
+        assert_eq!(plan.partitions.len(), 150, "the request itself still gets a full response");
         assert!(!plan.is_incremental());
         assert_eq!(sessions.cached_partitions(), 0);
     }

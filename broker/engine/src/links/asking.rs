@@ -1,10 +1,11 @@
-//! Requests over links, each with its answer; any number may be under way at once.
+//! Requests and responses over links. Any number of requests may be in flight on one link.
 //!
 //! ```text
-//! request := version u8 (= 1) | correlation u64 | what is asked
-//! answer  := correlation u64 | what is answered
+//! request  := version u8 (= 1) | correlation id u64 | payload
+//! response := correlation id u64 | payload
 //! ```
-//! Integers are big-endian. A link that breaks takes the answers along: who has asked decides whether to ask again.
+//! Integers are big-endian. When a link fails, so do its pending requests, and each caller decides whether to
+//! retry.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,29 +30,29 @@ const LOGGER: &str = "broker::cluster::asking";
 const VERSION: u8 = 1;
 const REQUEST_HEAD_BYTES: usize = 9;
 const CORRELATION_BYTES: usize = 8;
-/// The caller runs after such a response, and charges or drops it. Otherwise a fast link would fill the memory.
+/// After a response of this size, the receiver yields so that the caller can charge or drop it. Otherwise a
+/// fast link could exhaust memory.
 const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
-/// How long one node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A Kafka request as nodes send it to each other: without its length.
+/// Encodes a Kafka request for another node, without its length prefix.
 pub fn request_frame<'a, Q: Request<'a>>(request: &Q, version: i16) -> Result<Bytes, EncodeError> {
     Ok(Bytes::from(encode_request(0, None, request, version)?.concat()).slice(LENGTH_BYTES..))
 }
 
-/// Decodes a Kafka response as nodes send it to each other: with its length.
+/// Decodes a Kafka response from another node, which includes its length prefix.
 pub fn response_in<'a, R: Message<'a>>(frame: &'a [u8], version: i16) -> Result<R, DecodeError> {
     Ok(decode_response(frame.get(LENGTH_BYTES..).unwrap_or_default(), version)?.1)
 }
 
-/// Links to nodes that one shard asks for one purpose.
+/// Sends a shard's requests of one purpose to other nodes, over one link per node.
 pub struct AskedNodes<L = Link> {
     purpose: Purpose,
     nodes: RefCell<BTreeMap<BrokerId, Rc<Known<L>>>>,
 }
 
-/// The link to a node, if there is one. Whoever opens it holds the lock.
+/// The connection to a node, if there is one. The lock is held while dialing.
 type Known<L> = Mutex<Option<Rc<AskedNode<L>>>>;
 
 struct AskedNode<L> {
@@ -62,15 +63,14 @@ struct AskedNode<L> {
 }
 
 impl<L: NodeLink> AskedNodes<L> {
-    /// None so far.
     pub fn new(purpose: Purpose) -> Self {
         AskedNodes { purpose, nodes: RefCell::default() }
     }
 
-    /// Asks a node, over a new link if there is none.
+    /// Sends a request to `node` and returns the response. Opens a link if needed.
     ///
     /// # Errors
-    /// There is no answer. The node may have carried out the request all the same.
+    /// No response was received. The node may still have executed the request.
     pub async fn ask(
         &self,
         shard: &Rc<impl DialHost<PeerLink = L>>,
@@ -114,7 +114,7 @@ async fn take_answers(open: Rc<AskedNode<impl NodeLink>>) {
         }
         let (correlation, is_large) = (frame.get_u64(), frame.len() >= LARGE_RESPONSE_BYTES);
         if let Some(waiting) = open.waiting.borrow_mut().remove(&correlation) {
-            // Whoever asked may have given up.
+            // The caller may have stopped waiting.
             let _ = waiting.send(frame);
         }
         if is_large {
@@ -122,7 +122,7 @@ async fn take_answers(open: Rc<AskedNode<impl NodeLink>>) {
         }
     }
     open.link.close();
-    // Whoever waits hears that nothing comes.
+    // Dropping the senders fails all pending requests.
     open.waiting.take();
 }
 
@@ -148,8 +148,9 @@ impl<L: NodeLink> AskedNode<L> {
     }
 }
 
-/// Answers the requests that come over a link, until it ends. They are begun in order: `answer` may do a part of its work before it returns a future, and the
-/// futures run at the same time. An answer that the other end does not take is replaced by `if_too_large`.
+/// Serves the requests on a link until it closes. `handler` is called in order of arrival and may do part of
+/// its work synchronously; its futures run concurrently. A response that exceeds the peer's size limit is
+/// replaced by `if_too_large`.
 pub async fn answer_all<F>(link: Rc<Link>, if_too_large: Bytes, answer: impl Fn(Bytes) -> F)
 where
     F: Future<Output = Vec<Bytes>> + 'static,
@@ -178,7 +179,7 @@ pub(crate) async fn serve_requests<F>(
         spawn(Box::pin(async move {
             let mut segments = vec![correlation.clone()];
             segments.extend(answered.await);
-            // Who asked finds out by the end of the link if this fails, but not if it is only the answer that cannot pass.
+            // Other send failures close the link, which the caller notices. An oversized response does not.
             if let Err(error @ LinkError::TooLarge { .. }) = link.send(segments).await {
                 broker_log::warn!(node = link.peer().0, %error, "response to a node's request is too large");
                 let _ = link.send(vec![correlation, if_too_large]).await;

@@ -11,7 +11,8 @@ use super::ClusterHost;
 
 const LOGGER: &str = "broker::cluster::dial";
 
-/// Where a node's internal listener is: in the list of voters, else in its registration, else where it has said that it keeps its data.
+/// The address of a node's cluster listener: from the configured voters, else from its broker registration,
+/// else from its `NodeDirectory` record.
 pub fn address_of(shard: &impl ClusterHost, node: BrokerId) -> Option<HostPort> {
     if let Some(address) = shard.config().controller_quorum_voters.address(node.0) {
         return Some(address.clone());
@@ -23,7 +24,7 @@ pub fn address_of(shard: &impl ClusterHost, node: BrokerId) -> Option<HostPort> 
     Some(HostPort { host: host.clone(), port })
 }
 
-/// Opens a link to a node, once.
+/// Makes one attempt to open a link to a node.
 pub async fn dial(
     shard: &Rc<impl ClusterHost>,
     node: BrokerId,
@@ -33,7 +34,8 @@ pub async fn dial(
     shard.cluster().dial(node, &address, purpose).await
 }
 
-/// Opens a link to a node, however long that takes: tries again with growing pauses. Says in the log when it begins not to work.
+/// Opens a link to a node, retrying indefinitely with backoff. Only the first failure is logged at info
+/// level.
 pub async fn connect(shard: &Rc<impl ClusterHost>, node: BrokerId, purpose: Purpose) -> Rc<Link> {
     let mut backoff = Backoff::default();
     loop {

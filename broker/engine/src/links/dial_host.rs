@@ -12,23 +12,22 @@ use crate::replication::{Host, ReplicaLink};
 
 /// A link to another node, for any purpose.
 pub trait NodeLink: ReplicaLink {
-    /// Whether the link has ended.
     fn is_closed(&self) -> bool;
 }
 
 /// A shard that opens links to other nodes.
 pub trait DialHost: Host {
-    /// The type of its links.
     type PeerLink: NodeLink;
 
-    /// Makes one attempt to open a link. An I/O error of the kind `ConnectionRefused` means that the node's process is gone.
+    /// Makes one attempt to open a link. An I/O error of the kind `ConnectionRefused` means that the node's
+    /// process is gone.
     fn dial(
         self: &Rc<Self>,
         node: BrokerId,
         purpose: Purpose,
     ) -> impl Future<Output = Result<Rc<Self::PeerLink>, LinkError>>;
 
-    /// Makes one attempt to learn what a node says about itself.
+    /// Makes one attempt at a handshake with a node, to learn its cluster id and format version.
     fn greet(self: &Rc<Self>, node: BrokerId) -> impl Future<Output = Result<Greeting, LinkError>>;
 
     /// Records a failed attempt and returns the delay before the next one.

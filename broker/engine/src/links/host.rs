@@ -1,4 +1,4 @@
-//! What a shard is to the links of its node.
+//! What links to other nodes need from a shard.
 
 use std::rc::Rc;
 
@@ -8,6 +8,6 @@ use crate::data::host::DataHost;
 
 /// A shard that opens links to other nodes.
 pub trait ClusterHost: DataHost {
-    /// The links.
+    /// The transport for links between nodes.
     fn cluster(&self) -> &Rc<Cluster>;
 }

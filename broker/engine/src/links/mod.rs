@@ -1,9 +1,9 @@
 //! Links to other nodes, addressed by node id.
 //!
-//! - `host`: what that needs from a shard;
+//! - `host`: what links need from a shard;
 //! - `dial_host`: links for code that also runs in the simulator;
 //! - `dial`: finds a node's address and connects, with retries;
-//! - `asking`: requests and responses over a link.
+//! - `rpc`: requests and responses over a link.
 
 pub mod asking;
 pub mod dial;

@@ -1,7 +1,9 @@
-//! Compaction of a shard's logs: when it looks for work, with how much memory, and how fast it may read and write. What it does is `storage`'s.
+//! Schedules log compaction on a shard, and limits its memory and I/O rate. The cleaner itself is in
+//! `storage`.
 //!
-//! Each shard cleans one log at a time. Keys are hashed and records are filtered on threads of idle priority, so that produce and fetch on the same
-//! cores do not wait for it; the shard itself only moves bytes between them and the disk, one piece at a time.
+//! Each shard cleans one log at a time. Key hashing and record filtering run on idle-priority threads, so
+//! that they do not delay produce and fetch requests on the same cores. The shard only moves data between
+//! those threads and the disk, one buffer at a time.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,16 +22,18 @@ use super::host::LogsHost;
 
 const LOGGER: &str = "broker::data::compaction";
 
-/// What compaction reads and writes in a second, on the whole broker, while there are producers and no other rate was set: more than 100 MB of segments,
-/// each read twice. On a disk that can do a multiple of it, producers notice little.
+/// The broker-wide I/O rate of compaction while producers are active, unless a rate is configured. It covers
+/// over 100 MB of segments per second, each read twice. On a disk that is several times faster, it barely
+/// affects producers.
 const CONSIDERATE_BYTES_PER_SECOND: f64 = 250e6;
-/// A producer counts for so long after its last batch. Shards report theirs once per second.
+/// Producers count as active for this long after the last batch. Shards report their batch counts once per
+/// second.
 const PRODUCING_FOR: Duration = Duration::from_secs(2);
 
-/// How often a pause is interrupted to see whether the shard is being closed, or the rate was raised.
+/// How often a sleep is interrupted to check for shutdown or changed settings.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Cleans logs for as long as the shard lives.
+/// Compacts logs until the shard closes.
 pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
     if !shard.config().log_cleaner_enable {
         return;
@@ -39,11 +43,12 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
         loop {
             let budgets = &shard.info().budgets;
             let _permit = {
-                // Another shard releases it: the guard must not let this one sleep over that.
+                // Another shard releases the permit, so the liveness guard must cover a missed wakeup.
                 let _in_flight = shard.pulse().begin();
                 budgets.compaction_permits.acquire().await
             };
-            // Which tombstones are old, and how long new ones are kept, is not decided by a clock in doubt.
+            // Tombstone retention depends on the wall clock, so skip compaction while the clock is not
+            // trusted.
             let Some(now_ms) = shard.info().clock.settled_ms().filter(|_| !shard.is_closing()) else { break };
             let began = Instant::now();
             let config = cleaner_config(&shard.live().config, budgets.compaction_passes);
@@ -60,7 +65,7 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
     }
 }
 
-/// The part of one of the concurrent `passes` in what the settings say; it keeps to what they said when it began.
+/// The configuration for one of `passes` concurrent passes. It stays fixed for the duration of the pass.
 fn cleaner_config(settings: &Config, passes: usize) -> CleanerConfig {
     let dedupe_buffer_bytes =
         usize::try_from(settings.log_cleaner_dedupe_buffer_size.0).unwrap_or(usize::MAX);
@@ -70,7 +75,8 @@ fn cleaner_config(settings: &Config, passes: usize) -> CleanerConfig {
     }
 }
 
-/// Waits for `log.cleaner.backoff.ms`, which may change meanwhile; false when the shard is being closed.
+/// Waits for `log.cleaner.backoff.ms`, which may change during the wait. Returns false if the shard is
+/// closing.
 async fn pause<H: LogsHost>(shard: &Rc<H>) -> bool {
     let began = Instant::now();
     loop {
@@ -109,7 +115,7 @@ fn tell<H: LogsHost>(shard: &Rc<H>, report: &CleanReport, duration: Duration) {
     );
 }
 
-/// Whether the metadata say that all replicas of a partition are in sync.
+/// Whether all replicas of the partition are in its ISR.
 pub fn is_fully_replicated(image: &MetadataImage, id: TopicIdPartition) -> bool {
     let partition = image.topic_by_id(id.topic_id).and_then(|topic| topic.partition(id.partition));
     partition.is_some_and(|partition| partition.in_sync_replicas.len() == partition.replicas.len())
@@ -126,7 +132,7 @@ impl<H: LogsHost> CleanerHost for Host<H> {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        // The answer comes from another thread: the guard must not let the shard sleep over it.
+        // The result comes from another thread, so the liveness guard must cover a missed wakeup.
         let _in_flight = self.shard.pulse().begin();
         self.shard.background().run(work).await
     }
@@ -143,7 +149,7 @@ impl<H: LogsHost> CleanerHost for Host<H> {
             runtime::sleep(delay.min(TICK)).await;
             delay = delay.saturating_sub(TICK);
             if setting() > set {
-                // The remaining delay is that of the lower rate.
+                // The remaining delay was computed for the lower rate, so discard it.
                 *pace() = Default::default();
                 return;
             }
@@ -159,12 +165,12 @@ impl<H: LogsHost> CleanerHost for Host<H> {
     }
 }
 
-/// `log.cleaner.io.max.bytes.per.second`, or what is considerate if it was not set.
+/// `log.cleaner.io.max.bytes.per.second`, or the default limit if that is unset and producers are active.
 fn rate_of_broker(set: f64, has_producers: bool) -> f64 {
     if set == f64::MAX && has_producers { CONSIDERATE_BYTES_PER_SECOND } else { set }
 }
 
-/// Whether batches come in, as far as whoever looks now and then can tell.
+/// Detects produce traffic by sampling the count of appended batches.
 #[derive(Debug, Default)]
 struct Producing {
     appended_batches: u64,
@@ -197,7 +203,7 @@ mod tests {
         assert!(!producing.is_now(at(2_010), 5));
         assert_eq!(rate_of_broker(f64::MAX, true), CONSIDERATE_BYTES_PER_SECOND);
         assert_eq!(rate_of_broker(f64::MAX, false), f64::MAX);
-        assert_eq!([1e9, 1.0].map(|set| rate_of_broker(set, true)), [1e9, 1.0], "what was set holds");
+        assert_eq!([1e9, 1.0].map(|set| rate_of_broker(set, true)), [1e9, 1.0], "a configured rate takes precedence");
     }
 
     #[test]

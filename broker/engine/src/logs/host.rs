@@ -10,20 +10,20 @@ use super::moves::Moves;
 use crate::data::host::DataHost;
 use crate::metadata::MetadataHost;
 
-/// A shard that looks after its logs.
+/// A shard that maintains its logs.
 pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
-    /// Signs of life for the guard.
+    /// The progress signal that the liveness guard monitors.
     fn pulse(&self) -> &Arc<Pulse>;
 
     /// Idle-priority threads.
     fn background(&self) -> &Background;
 
-    /// The replicas that it is moving to other directories.
+    /// The replicas that this shard is moving to other directories.
     fn moves(&self) -> &Moves;
 
-    /// The memory that its group and transaction coordinators use, in bytes.
+    /// The memory used by this shard's group and transaction coordinators, in bytes.
     fn coordinator_bytes(&self) -> usize;
 
-    /// Its store takes nothing because the disk is full, or does again: the active controller has to hear of it.
+    /// Reports to the active controller that this shard's disk has become full, or has free space again.
     fn note_disk(&self, is_full: bool) -> LocalBoxFuture<'static, ()>;
 }

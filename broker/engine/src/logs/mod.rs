@@ -1,6 +1,6 @@
 //! The lifecycle of a shard's partition logs.
 //!
-//! - `host`: what that needs from the shard;
+//! - `host`: what log maintenance needs from the shard;
 //! - `store`: recovery at startup, retention and producer expiration;
 //! - `compaction`: schedules log compaction;
 //! - `moves`: moves replicas between data directories;

@@ -1,10 +1,12 @@
-//! Moves replicas between the data directories of this broker (AlterReplicaLogDirs, KIP-113). Runs on the shard that has the log.
+//! Moves replicas between the data directories of this broker (AlterReplicaLogDirs, KIP-113). Runs on the
+//! shard that has the log.
 //!
 //! 1. The log is copied while the replica keeps working, until little is left.
 //! 2. A metadata record suspends the replica: it leaves the ISR, and its log is sealed.
 //! 3. The rest is copied and synced.
-//! 4. A second record resumes the replica in the new directory, or in the old one after a failure. The new owner takes over the copy and the old one
-//!    deletes the log, as each of them applies that record or starts after a crash.
+//! 4. A second record resumes the replica in the new directory, or in the old one after a failure. The new
+//!    owner takes over the copy and the old one deletes the log, as each of them applies that record or
+//!    starts after a crash.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,11 +31,12 @@ use crate::replication::throttle;
 
 const LOGGER: &str = "broker::data::logs::moves";
 
-/// The replica is suspended after a pass that has copied at most this much. Bytes.
+/// The replica is suspended after a pass that has copied at most this much.
 const LAST_PASS_BYTES: u64 = 8 << 20;
 /// How soon a throttled move notices a cancellation or a new rate.
 const THROTTLE_CHECK_MS: u64 = 500;
-/// A move that has begun its last steps needs the controller to end.
+/// How long a request waits for a cancelled move to end. In its final steps, a move depends on the
+/// controller.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -56,13 +59,14 @@ struct Move {
 }
 
 impl Moves {
-    /// The position of the directory to which a replica is being moved, and the bytes of its log that are there.
+    /// The position of a move's target directory, and the bytes copied so far.
     pub fn progress(&self, id: &TopicIdPartition) -> Option<(usize, u64)> {
         self.ongoing.borrow().get(id).map(|ongoing| (ongoing.target, ongoing.copied_bytes.get()))
     }
 }
 
-/// Starts to move a replica of this shard to the directory at `target`, in place of any ongoing move. Its own directory only cancels that.
+/// Starts moving a replica of this shard to the directory at `target`, replacing any ongoing move. If
+/// `target` is its current directory, only cancels that move.
 pub async fn request<H: LogsHost + ControllerHost>(
     shard: Rc<H>,
     id: TopicIdPartition,
@@ -81,7 +85,7 @@ pub async fn request<H: LogsHost + ControllerHost>(
             return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
     }
-    // Also if it has just moved to another shard: clients try again.
+    // This also fails if the log has just moved to another shard. Clients retry.
     let log = shard.store().partition(&id).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
     if target == shard.directory() {
         return Ok(());
@@ -107,14 +111,15 @@ pub async fn request<H: LogsHost + ControllerHost>(
     Ok(())
 }
 
-/// Starts the moves to this shard's directory again that the last process has left unfinished. All shards are serving.
+/// Restarts the unfinished moves of the previous process to this shard's directory. All shards must be
+/// serving.
 pub async fn resume<H: LogsHost + ControllerHost>(shard: Rc<H>) {
     let (target, disk) = (shard.directory(), shard.store().disk());
     let path = shard.info().data_dirs.path(target);
     for staged in staged_logs(disk, path).await.unwrap_or_default() {
         let id = staged.id;
         let is_resumed = match shard.partition_state(&id).and_then(|state| shard.directory_of(&state)) {
-            // Its owner takes it over.
+            // The owning shard adopts a complete copy.
             Some(position) if position == target => staged.is_complete,
             Some(_) => {
                 let resume = move |owner: &Rc<H>| request(Rc::clone(owner), id, target);
@@ -140,7 +145,7 @@ async fn run<H: LogsHost + ControllerHost>(
         Either::Left(_) => Err(MoveError::Cancelled),
         Either::Right((_copying, _)) => copy_and_switch(&shard, id, &mut copy, &ongoing).await,
     };
-    // The next start sees from the metadata what has become of it.
+    // After a shutdown, the next start determines the outcome from the metadata.
     if !shard.is_closing() {
         let path = shard.info().data_dirs.path(ongoing.target);
         match outcome {
@@ -150,7 +155,7 @@ async fn run<H: LogsHost + ControllerHost>(
             }
             Err(error) => broker_log::warn!(partition = name, %error, "cannot move a replica"),
         }
-        // If the metadata has switched to the copy, its new owner has taken it over after this.
+        // If the metadata has switched to the copy, its new owner has adopted it by the end of this wait.
         if all_shards_caught_up(&shard).await
             && let Err(error) = remove_staged(shard.store().disk(), path, id).await
         {
@@ -200,7 +205,8 @@ fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
     pace.wait_ms(shard.now_ms())
 }
 
-/// Suspends or resumes the replica, in `directory` or where it is. Returns when the shard's image shows that, the replica is gone, or the shard closes.
+/// Suspends or resumes the replica, in `directory` or its current one. Returns when the shard's image
+/// reflects that, the replica is removed, or the shard closes.
 pub async fn set_directory<H: ControllerHost>(
     shard: &Rc<H>,
     id: TopicIdPartition,

@@ -1,4 +1,5 @@
-//! The scrub: verifies all of a shard's segments at a low rate, so that damage is found while other replicas can still repair it.
+//! The scrub: verifies all of a shard's segments at a low rate, so that damage is found while other replicas
+//! can still repair it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const LOGGER: &str = "broker::data::scrub";
 
 /// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
 const FIRST_DELAY: Duration = Duration::from_secs(600);
-/// What opening a segment counts as.
+/// The bytes charged to the rate limit for opening a segment.
 const SEGMENT_COST_BYTES: usize = 16 << 10;
 
 /// Runs until the shard closes.
@@ -39,14 +40,14 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     let interval = Duration::from_millis(shard.config().log_scrub_interval_ms.max(1));
     runtime::sleep(interval.min(FIRST_DELAY)).await;
     while !shard.is_closing() {
-        // Restarts must not keep the same partitions from their turn.
+        // Start at a random partition, so that restarts do not starve the same ones.
         pass(&*shard, Uuid::new_v4().as_u64_pair().1 as usize, &pace).await;
         runtime::sleep(interval).await;
     }
 }
 
-/// Verifies all logs once, from the one at position `first` on, wrapping around. `pace` is awaited with the size of each read.
-/// Returns false if a disk error or the shutdown has left segments unread.
+/// Verifies all logs once, from the one at position `first` on, wrapping around. `pace` is awaited with the
+/// size of each read. Returns false if a disk error or the shutdown has left segments unread.
 pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usize)) -> bool {
     let (mut ids, mut is_complete) = (shard.store().partitions(), true);
     let first = first % ids.len().max(1);

@@ -1,4 +1,5 @@
-//! A shard's partition logs by the broker's settings: opening them at start, and looking after them. Which ones there are: [`table`].
+//! Opens a shard's store with the broker's settings, and runs its periodic maintenance. [`assignment`]
+//! determines which logs it has.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,7 +22,6 @@ use crate::replication::replicas;
 
 const LOGGER: &str = "broker::data::logs";
 
-/// The store that a shard has.
 pub type Store = ShardStore<DirectDisk>;
 
 /// The log of one partition.
@@ -29,7 +29,8 @@ pub type ShardLog = PartitionLog<DirectDisk>;
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// Opens the logs of all partitions that the metadata gives to this shard, and starts the store's loops.
+/// Opens the logs of all partitions that the metadata assigns to this shard, and starts the store's
+/// background tasks.
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
     let (dirs, position) = (&shard.info().data_dirs, shard.directory());
     let unusable = |error: StorageError| {
@@ -68,8 +69,8 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
     Ok(store)
 }
 
-/// Once all shards have opened their logs: lets a change of their number count, and takes over the logs whose move a crash has interrupted. The first
-/// shard of a directory does so before the others.
+/// Commits a change of the shard count, and adopts the logs whose move was interrupted by a crash. Called
+/// after all shards have opened their logs, and on the first shard of a directory before the others.
 pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     let (store, position) = (shard.store(), shard.directory());
     let what = format!("cannot redistribute the data across {} shards", shard.count());
@@ -87,7 +88,7 @@ pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     finished.await.map_err(|error| Error::storage(position, "cannot finish the move of a replica", &error))
 }
 
-/// Tells the store the time, and looks after retention and idle producers; ends when the store is shut down.
+/// Ticks the store, and enforces retention and producer expiration, until the shard closes.
 pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let interval_ms = i64::try_from(shard.config().log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let mut next_retention_ms = monotonic_ms() + interval_ms;
@@ -113,7 +114,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.note_disk(is_full).await;
         }
-        // A full disk gives up tiered segments early.
+        // On a full disk, local copies of tiered segments are deleted early.
         if now_ms >= next_retention_ms || is_full && shard.config().remote_url.is_some() {
             next_retention_ms = now_ms + interval_ms;
             if let Err(error) = shard.store().enforce_retention(proven_ms).await {
@@ -175,7 +176,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     store
 }
 
-/// `producer.id.expiration.ms` as storage takes it.
+/// `producer.id.expiration.ms`, saturated to an `i64`.
 pub fn producer_expiration_ms(config: &Config) -> i64 {
     i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX)
 }

@@ -1,22 +1,22 @@
-//! What is committed and has yet to reach this node's shards, in the order of the log.
+//! Committed entries that this node's shards have not applied yet, in log order.
 
 use std::collections::VecDeque;
 
 use coord::metadata::{MetadataImage, MetadataRecord};
 
-/// Entries that shards take in one go.
+/// The maximum number of entries per batch.
 const BATCH_MAX: usize = 1000;
 
-/// Something that is committed and that this node's shards do not know yet.
+/// A committed entry or snapshot, with its index.
 pub enum Committed {
-    /// The records of one entry; none in the quorum's own entries.
+    /// The records of one entry. Empty for the quorum's internal entries.
     Entry(u64, Vec<MetadataRecord>),
-    /// Everything up to an entry.
+    /// The image up to and including the index.
     Snapshot(u64, Box<MetadataImage>),
 }
 
 impl Committed {
-    /// The entry's place in the log.
+    /// The index in the metadata log.
     pub fn index(&self) -> u64 {
         match self {
             Committed::Entry(index, _) | Committed::Snapshot(index, _) => *index,
@@ -24,11 +24,11 @@ impl Committed {
     }
 }
 
-/// What shards take in one go.
+/// The unit in which shards apply metadata changes.
 pub enum Batch {
-    /// Records of one entry or of several.
+    /// The records of one or more entries.
     Records(Vec<MetadataRecord>),
-    /// An image in the place of their own.
+    /// An image that replaces the shard's image.
     Image(Box<MetadataImage>),
 }
 

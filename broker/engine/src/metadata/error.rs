@@ -1,22 +1,22 @@
-//! Why a command was not carried out.
+//! The error type of controller commands and metadata changes.
 
 use coord::CoordError;
 use coord::quorum::QuorumError;
 use protocol::ErrorCode;
 
-/// Why a command was not carried out.
+/// Why a controller command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
-    /// The command itself is at fault.
+    /// The controller rejected the command.
     #[error(transparent)]
     Refused(#[from] CoordError),
     /// The metadata log, or a shard's disk, failed: the broker is about to stop.
     #[error("cannot write the metadata log: {0}")]
     Failed(String),
-    /// Another node is the active controller, or none: whether the command is carried out is not known.
+    /// This node is not the active controller. The command may or may not take effect.
     #[error("this node is not, or is no longer, the active controller")]
     NotActive,
-    /// Too much waits for a majority.
+    /// The quorum has too many uncommitted entries, or cannot change its membership yet.
     #[error("the metadata quorum is temporarily not accepting changes")]
     Busy,
     /// The controller has stopped.
@@ -30,7 +30,7 @@ impl ControllerError {
         match self {
             ControllerError::Refused(error) => error.code(),
             ControllerError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
-            // Retriable: the client looks for the controller anew, or comes again.
+            // Retriable: the client rediscovers the controller and retries.
             ControllerError::NotActive | ControllerError::Busy | ControllerError::Stopped => {
                 ErrorCode::NOT_CONTROLLER
             }

@@ -1,8 +1,8 @@
-//! What a shard does with changes of the metadata.
+//! Applies metadata changes to a shard.
 //!
-//! It makes the partition logs of new topics before its image shows them, and removes those of deleted topics after its image has forgotten them: whoever
-//! finds a partition in the image finds its log. Records take effect one by one, so that a topic which is deleted and created again in one batch has its old
-//! data removed first; between two records of one decision others may see the image.
+//! Logs are created before their topic enters the image, and removed after it has left, so a partition in the
+//! image always has its log. Records are applied one by one, so a topic that is deleted and recreated in one
+//! batch has its old data removed first. Other tasks may see the image between two records of one decision.
 
 use std::rc::Rc;
 
@@ -19,7 +19,6 @@ use crate::coordinators::groups;
 use crate::coordinators::kinds::Change;
 use crate::metadata::{replicas, table};
 
-/// Takes what is committed.
 pub async fn take_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(), ControllerError> {
     match batch {
         Batch::Records(records) => take_records(host, &records).await,
@@ -27,7 +26,7 @@ pub async fn take_batch<H: MetadataHost>(host: &Rc<H>, batch: Batch) -> Result<(
     }
 }
 
-/// Takes the records, one after the other: the image changes in place, because nobody holds it while this waits.
+/// Applies the records in order. The image is updated in place, because no task holds it across an `await`.
 pub async fn take_records<H: MetadataHost>(
     host: &Rc<H>,
     records: &[MetadataRecord],
@@ -35,7 +34,8 @@ pub async fn take_records<H: MetadataHost>(
     let mut deleted: Vec<Rc<str>> = Vec::new();
     for record in records {
         if let MetadataRecord::Topic { .. } = record {
-            // A topic that is created again under a name must not lose what is committed for it from now on.
+            // Flush pending deletions first, so that a recreated topic does not lose offsets that are
+            // committed from now on.
             groups::topics_deleted(host, std::mem::take(&mut deleted));
         }
         let gone = removed_topic(host, record);
@@ -49,7 +49,7 @@ pub async fn take_records<H: MetadataHost>(
             host.tell_coordinators(Change::TopicCreated(topic));
         }
         if let Some(name) = gone {
-            // Coordinators must not append to logs that go.
+            // Coordinators must not append to logs that are being deleted.
             host.tell_coordinators(Change::TopicDeleted(&name));
             deleted.push(name);
         }
@@ -67,19 +67,20 @@ pub async fn take_records<H: MetadataHost>(
     Ok(())
 }
 
-/// The name of the topic that the record takes away.
+/// The name of the topic that the record removes, if any.
 fn removed_topic<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Option<Rc<str>> {
     let MetadataRecord::RemoveTopic { topic_id } = record else { return None };
     host.image().topic_by_id(*topic_id).map(|topic| Rc::from(&*topic.name))
 }
 
-/// The ids of the topics of `of` that `known` lacks.
+/// The ids of the topics in `source` that `image` lacks.
 fn missing_in(known: &MetadataImage, of: &MetadataImage) -> Vec<Uuid> {
     of.topics().map(|topic| topic.id).filter(|id| known.topic_by_id(*id).is_none()).collect()
 }
 
-/// Removes the topics that the `next` image lacks. Those whose deletion it records go as they do with records. The logs of the others are set
-/// aside, and groups keep their offsets of them unless another topic has taken the name.
+/// Removes the topics that the `next` image lacks. Those that it lists as deleted are handled like a
+/// `RemoveTopic` record. The logs of the others are quarantined, and their committed offsets are kept unless
+/// another topic has taken the name.
 pub async fn drop_topics<H: MetadataHost>(host: &Rc<H>, next: &MetadataImage) -> Result<(), ControllerError> {
     let missing = missing_in(next, &host.image());
     let (deleted, unknown): (Vec<_>, Vec<_>) = missing.into_iter().partition(|id| next.is_deleted(*id));
@@ -98,9 +99,10 @@ pub async fn drop_topics<H: MetadataHost>(host: &Rc<H>, next: &MetadataImage) ->
     table::remove_others(host).await.map_err(|error| store_failed(&**host, &error))
 }
 
-/// Takes an image in the place of its own: logs of new partitions are made before it shows them, those of partitions that others have now go afterwards.
+/// Replaces the shard's image. Logs of new partitions are created before the switch, and those of reassigned
+/// partitions are removed after it.
 pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> Result<(), ControllerError> {
-    // A new topic may have the name, and the directories, of one of them.
+    // Drop topics first, because a new topic may reuse the name and the directories of a removed one.
     drop_topics(host, &image).await?;
     let created = missing_in(&host.image(), &image);
     table::create_missing(host, &image).await.map_err(|error| store_failed(&**host, &error))?;
@@ -117,7 +119,8 @@ pub async fn take_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) -> 
     Ok(())
 }
 
-/// An additional directory whose disk is to blame has to be offline after the restart.
+/// Converts a storage error. In an additional directory it also fails the store, so that a faulty disk is
+/// offline after the restart.
 fn store_failed(host: &impl MetadataHost, error: &StorageError) -> ControllerError {
     if host.directory() > 0 {
         host.fail_store("cannot create or delete a log", error);

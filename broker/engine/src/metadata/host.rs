@@ -14,37 +14,36 @@ use crate::coordinators::groups::Groups;
 use crate::coordinators::host::CoordinatorHost;
 use crate::coordinators::kinds::Change;
 
-/// A shard that follows the metadata: its image, logs, replicas and coordinators change with what is committed.
+/// A shard that applies committed metadata to its image, logs, replicas and coordinators.
 pub trait MetadataHost: CoordinatorHost<GroupCoordinator> {
-    /// Its image.
     fn shard_image(&self) -> &ShardImage;
 
-    /// How the log of a topic with these configs is kept.
+    /// The effective log config of a topic with these overrides.
     fn log_config(&self, topic_configs: &BTreeMap<String, String>) -> LogConfig;
 
-    /// What holds for the replication of a topic with these configs.
+    /// The effective replication config of a topic with these overrides.
     fn replication_config(&self, topic_configs: &BTreeMap<String, String>) -> ReplicationConfig;
 
-    /// What its replicas are like while this broker is registered with this epoch.
+    /// The configuration of this shard's replicas under the given broker epoch.
     fn replica_config(&self, broker_epoch: i64) -> ReplicaConfig;
 
-    /// Its groups.
     fn groups(&self) -> &Groups<Self>;
 
-    /// Passes on to each kind of coordinators that it hosts what has changed: see [`kinds::tell`](crate::coordinators::kinds::tell).
+    /// Passes a change to every kind of hosted coordinator: see
+    /// [`changes::notify`](crate::coordinators::changes::notify).
     fn tell_coordinators(self: &Rc<Self>, change: Change<'_>);
 
-    /// Configs of brokers may have changed.
+    /// Called when dynamic broker configs may have changed.
     fn configs_changed(self: &Rc<Self>);
-    /// The image has changed by some records.
+    /// Called after a batch of records has been applied to the image.
     fn records_taken(&self) {}
 
-    /// The journal has done something: for whoever counts it.
+    /// Records a journal event in the metrics.
     fn note_commit(&self, event: CommitEvent<'_>);
 
-    /// Shows that a log has been made to whoever looks on, as [`Host::witness`](crate::replication::Host::witness) does.
+    /// Reports a new log to the simulator, like [`Host::witness`](crate::replication::Host::witness).
     fn witness_created(&self, _log: &PartitionLog<Self::Disk>) {}
 
-    /// Shows that a log is about to be deleted.
+    /// Reports to the simulator that a log is about to be deleted.
     fn witness_deleted(&self, _id: &TopicIdPartition) {}
 }

@@ -1,8 +1,9 @@
 //! Applies committed metadata to one shard.
 //!
-//! - `host`: what that needs from the shard; `shard_image`: its metadata image;
+//! - `host`: the interface to the shard; `shard_image`: its metadata image;
 //! - `backlog`: committed entries that have not been applied yet;
-//! - `follow`: applies them in order, to the partition logs (`table`), the image, the `replicas` and the coordinators;
+//! - `applier`: applies them in order, to the partition logs (`assignment`), the image, the `replicas` and
+//!   the coordinators;
 //! - `error`: why a metadata change failed.
 
 pub mod backlog;

@@ -1,4 +1,4 @@
-//! What a shard's replicas hear of the metadata.
+//! Applies metadata changes to a shard's replicas.
 
 use std::rc::Rc;
 
@@ -15,16 +15,17 @@ use crate::metadata::MetadataHost;
 use crate::replication::host::LinkedHost;
 use crate::replication::{links, replicas};
 
-/// How the shard came by the state that it tells its replicas.
+/// The origin of a partition state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// A record: it has seen all earlier states.
+    /// A single record, so the shard has seen all earlier states.
     Record,
     /// A whole image, at startup or from a snapshot.
     Image,
 }
 
-/// From now on the shard takes part in replication, if its image has this process's registration: its logs are open. Whether it does.
+/// Starts replication on a shard whose logs are open. Returns false, without starting it, if the image lacks
+/// this broker's registration.
 pub fn open<H: MetadataHost + LinkedHost>(host: &Rc<H>) -> bool {
     let host_of_commits = Rc::downgrade(host);
     host.store().observe_commits(move |event| {
@@ -43,7 +44,8 @@ pub fn open<H: MetadataHost + LinkedHost>(host: &Rc<H>) -> bool {
     true
 }
 
-/// The shard's image has taken the record; logs that it adds are there, logs that it takes away are still there.
+/// Updates the replicas after the image has replayed `record`. Logs that it adds already exist, and logs that
+/// it removes still exist.
 pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
     let image = host.image();
     match record {
@@ -71,7 +73,7 @@ pub fn record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) {
     }
 }
 
-/// The shard has another image, which has all topics of the last one.
+/// Updates all replicas after the image was replaced. The new image must have all topics of the previous one.
 pub fn image_replaced<H: MetadataHost>(host: &Rc<H>) {
     let image = host.image();
     brokers_changed(host, &image, Source::Image);
@@ -87,13 +89,14 @@ fn brokers_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, source:
         && mine != registered
     {
         if !replicas.partitions().is_empty() {
-            // What its replicas have said in the name of this process does not count any more, and nothing tells them so.
+            // Everything that the replicas have reported under the old broker epoch is void, and they are not
+            // notified of that.
             return host.fail(
                 "this broker's registration was replaced, by another process with the same id or by a new registration of this one; the broker must restart"
                     .to_owned(),
             );
         }
-        // Replicas to come belong to the new registration: with another epoch they would never lead.
+        // Future replicas need the new broker epoch, or they could never become leaders.
         replicas.begin(host.replica_config(registered));
     }
     for id in replicas.partitions() {
@@ -142,7 +145,8 @@ fn tell_partition<H: MetadataHost>(
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
         replicas.remove(&id);
     }
-    // A leader asks once per link, and its request has reached a shard that was the owner before the directory changed.
+    // A leader sends its request once per link, and it reached this shard, which was the owner before the
+    // directory changed. Closing the link makes the leader resend it.
     if let Some(heard) = (!is_owner).then(|| replicas.forget_early(&id)).flatten()
         && host.log_dirs().count() > 1
         && found.partition_epoch > 0
@@ -157,14 +161,16 @@ fn tell_partition<H: MetadataHost>(
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
         return replicas.remove(&id);
     }
-    // A former log is restored or deleted by the replica, before it leads: so even the only replica is one while it has such a log.
+    // The replica restores or deletes a quarantined log before it leads, so even an unreplicated partition
+    // runs a replica while it has such a log.
     if !is_replicated(found) && log.aside().is_none() {
         replicas.remove(&id);
         log.set_high_watermark_mode(HighWatermarkMode::FollowsDurableEnd);
         return host.tell_coordinators(Change::SoleReplica(topic, partition, found));
     }
     if !log.is_replicated() {
-        // What its coordinator appends from now on has to reach the others: one begins when the replica leads.
+        // The coordinator's appends must be replicated from now on. A new coordinator starts when the replica
+        // becomes the leader.
         host.tell_coordinators(Change::ReplicaGone(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
     }
@@ -184,7 +190,6 @@ fn tell_partition<H: MetadataHost>(
     replicas::state_changed(host, &id, state);
 }
 
-/// Whether others hold the partition, too.
 fn is_replicated(partition: &PartitionImage) -> bool {
     partition.replicas.len() > 1
 }

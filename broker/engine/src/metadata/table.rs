@@ -1,4 +1,4 @@
-//! Which logs a shard has: those of the partitions that the metadata gives to it. They come and go with what is committed.
+//! Creates and removes a shard's logs to match the partitions that the metadata assigns to it.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -19,10 +19,10 @@ use crate::metadata::host::MetadataHost;
 
 const LOGGER: &str = "broker::data::logs::table";
 
-// ---- at the start
+// ---- startup
 
-/// Removes the directories of deleted topics from the data directory at `position`, and sets aside those of unknown partitions. To be called
-/// before any shard opens its logs.
+/// Removes the directories of deleted topics from the data directory at `position`, and quarantines those of
+/// unknown partitions. Must be called before any shard opens its logs.
 pub async fn remove_deleted<H: MetadataHost>(
     host: &Rc<H>,
     disk: &impl Disk,
@@ -48,8 +48,8 @@ pub async fn remove_deleted<H: MetadataHost>(
     Ok(())
 }
 
-/// Moves the partitions that `image` does not give to this directory to `target`: the entries that did may be lost. Those of
-/// deleted topics stay for [`remove_deleted`].
+/// Moves the partitions that `image` does not assign to this directory to `target`, because the entries that
+/// assigned them may be lost. Those of deleted topics are left for [`remove_deleted`].
 pub async fn set_aside_strays(
     disk: &impl Disk,
     data_dir: &Path,
@@ -67,12 +67,13 @@ pub async fn set_aside_strays(
     Ok(())
 }
 
-/// All logs that `image` gives to the shard.
+/// The logs that `image` assigns to this shard.
 pub fn wanted<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage) -> Vec<PartitionSpec> {
     image.topics().flat_map(|topic| NewLogs::of(topic).specs(host, 0, &topic.partitions)).collect()
 }
 
-/// Runs the loops of a store that was opened with what is [`wanted`], and removes what others hold now.
+/// Spawns the background tasks of a store that was opened with [`assigned_logs`], and removes the partitions
+/// that have been reassigned.
 pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -> Result<(), StorageError> {
     for work in store.run() {
         let host_of_work = Rc::clone(host);
@@ -88,14 +89,14 @@ pub async fn begin<H: MetadataHost>(host: &Rc<H>, store: &ShardStore<H::Disk>) -
     let (position, index) = host.log_dirs().locate(host.shard_id().0);
     let is_of_this_shard = |id: &TopicIdPartition| match host.log_dirs().locate(host.owner_of(id).0) {
         (owners, owner) if owners == position => owner == index,
-        // Its owner lives on another directory.
+        // The owning shard is on another directory.
         _ => index == 0,
     };
     let is_held = |name: &str| partition_named(&image, name).is_some_and(|held| is_held(host, held));
     store.remove_moved(is_held, is_of_this_shard).await.map(drop)
 }
 
-/// Prepares the store for what `image` lets it hold.
+/// Enables the on-disk formats that `image` allows.
 async fn follow_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) -> Result<(), StorageError> {
     store.set_format_version(image.format_version()).await?;
     match image.topic(TRANSACTION_STATE_TOPIC) {
@@ -108,7 +109,7 @@ async fn follow_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) ->
 fn id_named(image: &MetadataImage, name: &str) -> Option<TopicIdPartition> {
     let (topic, number) = name.rsplit_once('-')?;
     let partition: i32 = number.parse().ok()?;
-    // One that we would not have written like this is not ours.
+    // The broker writes only canonical numbers, so any other spelling is a foreign directory.
     (partition.to_string() == number).then_some(())?;
     Some(TopicIdPartition::new(image.topic(topic)?.id, PartitionId(partition)))
 }
@@ -121,21 +122,22 @@ fn state_of(image: &MetadataImage, id: TopicIdPartition) -> Option<&PartitionIma
     image.topic_by_id(id.topic_id)?.partition(id.partition)
 }
 
-/// What the shard's store asks about partitions.
+/// Returns the callback through which the store looks up a partition's status.
 pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(TopicIdPartition) -> TopicStatus> {
-    // The shard holds the store.
+    // Weak because the shard owns the store.
     let host = Rc::downgrade(host);
     Rc::new(move |id| host.upgrade().map_or(TopicStatus::Unknown, |host| status(&host, id)))
 }
 
-/// Whether the metadata accounts for a partition's data. Absence from the image proves nothing: the quorum may have lost entries.
+/// Whether the metadata accounts for a partition's data. Absence from the image proves nothing: the quorum
+/// may have lost entries.
 fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
     let image = host.image();
     let is_tiered = || image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
     match state_of(&image, id) {
         Some(state) if state.replicas.contains(&host.broker_id()) => match host.directory_of(state) {
             Some(_) => TopicStatus::Live,
-            // Its directory is offline, so a copy in another one may be all that is left of it.
+            // The replica's directory is offline, so a copy in another one may be the only one left.
             None => TopicStatus::Unknown,
         },
         Some(_) if is_tiered() => TopicStatus::Tiered,
@@ -145,9 +147,9 @@ fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
     }
 }
 
-// ---- what a log is like
+// ---- log configuration
 
-/// A topic whose logs are to be made.
+/// A topic whose logs are about to be created or opened.
 struct NewLogs<'a> {
     id: Uuid,
     name: &'a str,
@@ -159,7 +161,8 @@ impl<'a> NewLogs<'a> {
         NewLogs { id: topic.id, name: &topic.name, configs: &topic.configs }
     }
 
-    /// The partitions that this broker holds and that belong to this shard; `partitions` are those from `first` on.
+    /// The specs of the partitions that are assigned to this shard. `partitions` starts at partition index
+    /// `first`.
     fn specs<H: MetadataHost>(
         &self,
         host: &Rc<H>,
@@ -187,7 +190,7 @@ impl<'a> NewLogs<'a> {
     }
 }
 
-/// Who says what is committed: the log itself where it is the only one.
+/// An unreplicated log advances its own high watermark; otherwise replication does.
 fn high_watermark_mode(partition: &PartitionImage) -> HighWatermarkMode {
     match partition.replicas.len() {
         0 | 1 => HighWatermarkMode::FollowsDurableEnd,
@@ -205,20 +208,23 @@ fn topic_log_config<H: MetadataHost>(
     topic: &str,
     configs: &BTreeMap<String, String>,
 ) -> Rc<LogConfig> {
-    // Groups must rebalance and commit, transactions must end and ZooKeeper sessions must open and expire on a full disk too. These logs are small and compacted.
+    // Groups must rebalance and commit, transactions must end and ZooKeeper sessions must open and expire on
+    // a full disk too. These logs are small and compacted.
     let mut config = LogConfig { uses_reserve: is_internal(topic), ..host.log_config(configs) };
     if is_internal(topic) {
-        // Coordinators act on what they have recorded, so it must survive a power loss whatever `durability` says.
+        // Coordinators act on what they have recorded, so it must survive a power loss regardless of
+        // `durability`.
         config.flush_messages = 1;
     }
     if topic == TRANSACTION_STATE_TOPIC {
-        // A transaction's record grows when it ends. The coordinator's limits leave room for that within the default size.
+        // A transaction's record grows when it ends. The coordinator's limits allow for that within the
+        // default size.
         config.max_message_bytes = config.max_message_bytes.max(LogConfig::default().max_message_bytes);
     }
     Rc::new(config)
 }
 
-/// Gives all logs the config that their topics have by now: the operator's defaults have changed.
+/// Recomputes the configs of all logs after the broker's topic defaults have changed.
 pub fn update_configs<H: MetadataHost>(host: &Rc<H>) {
     let image = host.image();
     let mut by_topic: AHashMap<Uuid, Option<Rc<LogConfig>>> = AHashMap::new();
@@ -229,9 +235,9 @@ pub fn update_configs<H: MetadataHost>(host: &Rc<H>) {
     });
 }
 
-// ---- while the shard follows the metadata
+// ---- metadata changes
 
-/// Makes the logs of what `record` adds, before the shard's image has it.
+/// Creates the logs that `record` adds. Called before the image replays it.
 pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Result<(), StorageError> {
     let specs = match record {
         MetadataRecord::Topic { topic_id, name, configs, partitions } => {
@@ -244,7 +250,7 @@ pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> R
         }
         MetadataRecord::Partitions { topic_id, first_partition, partitions } => {
             let image = host.image();
-            // An image without the topic refuses the record itself.
+            // If the topic is unknown, the replay rejects the record.
             let Some(topic) = image.topic_by_id(*topic_id) else { return Ok(()) };
             NewLogs::of(topic).specs(host, first_partition.0.max(0) as usize, partitions)
         }
@@ -261,7 +267,8 @@ pub async fn before<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> R
     create(host, specs).await
 }
 
-/// Makes the logs of everything that `image` gives to this shard and that is not there yet, before the shard has the image.
+/// Creates the missing logs that `image` assigns to this shard. Called before the shard switches to that
+/// image.
 pub async fn create_missing<H: MetadataHost>(
     host: &Rc<H>,
     image: &MetadataImage,
@@ -270,11 +277,11 @@ pub async fn create_missing<H: MetadataHost>(
     create(host, wanted(host, image)).await
 }
 
-/// Makes the logs that are not there yet.
+/// Creates the logs that do not exist yet.
 async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Result<(), StorageError> {
     for spec in specs {
         if host.store().partition(&spec.id()).is_none() {
-            // The metadata may have switched to a copy that waits here.
+            // The metadata may have switched to a copy that a move has staged in this directory.
             let may_have_moved = host.log_dirs().has_extras();
             let adopted = if may_have_moved { host.store().adopt_staged(&spec).await? } else { None };
             let log = match adopted {
@@ -287,7 +294,8 @@ async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Res
     Ok(())
 }
 
-/// Removes the logs of what `record` has deleted or given to others, and gives logs their topic's new config, after the shard's image has it.
+/// Removes the logs that `record` has deleted or reassigned, and applies config and format changes. Called
+/// after the image has replayed it.
 pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Result<(), StorageError> {
     match record {
         MetadataRecord::RemoveTopic { topic_id } => {
@@ -313,7 +321,7 @@ pub async fn after<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord) -> Re
     Ok(())
 }
 
-/// Removes the logs of everything that the shard's image does not give to it.
+/// Removes the logs that the shard's image does not assign to its directory.
 pub async fn remove_others<H: MetadataHost>(host: &Rc<H>) -> Result<(), StorageError> {
     for id in host.store().partitions() {
         if !is_assigned(host, id) {
@@ -327,7 +335,8 @@ fn is_assigned<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> bool {
     state_of(&host.image(), id).is_some_and(|state| is_held(host, state))
 }
 
-/// Removes a log if it is there. Its data is deleted if its topic was deleted, or if other replicas have all its records.
+/// Removes a log if it exists. Its data is deleted if its topic was deleted or other replicas have all its
+/// records, and quarantined otherwise.
 async fn remove<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> Result<(), StorageError> {
     if host.store().partition(&id).is_none() {
         return Ok(());

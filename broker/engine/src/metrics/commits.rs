@@ -1,25 +1,24 @@
-//! How long the journal's commits take.
+//! The latency of journal commits.
 
 use std::cell::RefCell;
 
 use broker_runtime::metrics::{Histogram, Samples};
 use storage::store::CommitEvent;
 
-/// One shard's commits.
 #[derive(Debug, Default)]
 pub struct CommitMetrics {
     took: RefCell<Histogram>,
 }
 
 impl CommitMetrics {
-    /// Takes note of what the journal has done.
+    /// Records the latency of a completed commit, and ignores other events.
     pub fn note(&self, event: CommitEvent<'_>) {
         if let CommitEvent::Done(latency) = event {
             self.took.borrow_mut().record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
         }
     }
 
-    /// How long they took, in microseconds.
+    /// Commit latencies, in microseconds.
     pub fn latency(&self) -> Histogram {
         self.took.borrow().clone()
     }

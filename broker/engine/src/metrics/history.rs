@@ -6,18 +6,18 @@ use std::sync::{Mutex, PoisonError};
 use broker_runtime::metrics::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// A quarter of an hour.
+/// Covers 15 minutes.
 const POINTS_MAX: usize = 180;
 
-/// The last minutes of one broker.
+/// The recent data points of one broker.
 #[derive(Debug, Default)]
 pub struct History(Mutex<VecDeque<Point>>);
 
-/// What happened in one interval, for each second.
+/// The per-second rates and the latencies of one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Point {
-    /// Its end, in milliseconds since 1970.
+    /// The end of the interval, in milliseconds since the Unix epoch.
     pub at: i64,
     /// Record bytes from producers.
     pub bytes_in: f64,
@@ -25,27 +25,25 @@ pub struct Point {
     pub bytes_out: f64,
     /// Records from producers.
     pub records_in: f64,
-    /// Partitions of produce and fetch requests that were refused.
+    /// Failed produce and fetch requests, counted per partition.
     pub refused: f64,
-    /// Produce requests, from their receipt until their answer's turn.
+    /// Produce requests, from receipt until the response is next to be sent.
     pub produce: Latency,
-    /// Of these, the time in which the journal writes and syncs what they brought.
+    /// Journal commits, including fsync. Part of the produce latency.
     pub commit: Latency,
-    /// The same until all in-sync replicas have it, for acks=all.
+    /// The time until all in-sync replicas have a batch, for acks=all.
     pub replication: Latency,
-    /// Fetch requests, including the time in which they wait for records.
+    /// Fetch requests, including the wait for records.
     pub fetch: Latency,
 }
 
-/// How long something took, in milliseconds.
+/// The rate and latency percentiles of an operation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Latency {
-    /// How often it happened in a second.
+    /// Operations per second.
     pub rate: f64,
-    /// Half of them took no longer.
     pub p50_ms: f64,
-    /// 99 of 100 took no longer.
     pub p99_ms: f64,
 }
 
@@ -56,7 +54,7 @@ impl Latency {
         Latency { rate: histogram.count() as f64 / seconds, p50_ms: quantile(0.5), p99_ms: quantile(0.99) }
     }
 
-    /// Of two brokers together: the slower one counts.
+    /// Combines the values of two brokers: the sum of the rates, and the higher of each percentile.
     pub fn join(self, other: Latency) -> Latency {
         Latency {
             rate: self.rate + other.rate,

@@ -1,4 +1,4 @@
-//! What a shard counts.
+//! The metrics of a shard.
 //!
 //! - `commits`: journal commit latency;
 //! - `requests`: counts and latencies by request type;
@@ -18,38 +18,34 @@ pub use topics::TopicCounters;
 
 use broker_runtime::metrics::{Counter, Samples};
 
-/// One shard's own counters; subsystems with state of their own (mesh, budget, storage) are asked directly.
+/// One shard's counters. Subsystems with their own state (mesh, budget, storage) are queried directly.
 #[derive(Debug, Default)]
 pub struct ShardMetrics {
-    /// By request type.
     pub requests: RequestMetrics,
-    /// Of the journal.
+    /// Journal commits.
     pub commits: CommitMetrics,
     /// Record bytes appended by producers.
     pub bytes_in: Counter,
-    /// Record bytes handed to consumers.
+    /// Record bytes sent to consumers.
     pub bytes_out: Counter,
     /// Records appended by producers.
     pub messages_in: Counter,
-    /// The same by topic.
+    /// Bytes and records by topic.
     pub topics: TopicCounters,
-    /// Partitions of produce requests that were refused.
+    /// Failed produce requests, counted per partition.
     pub failed_produce_requests: Counter,
-    /// Partitions of fetch requests that were refused.
+    /// Failed fetch requests, counted per partition.
     pub failed_fetch_requests: Counter,
-    /// Records of producers before Kafka 0.11, which had to be converted.
+    /// Records that were converted for producers before Kafka 0.11.
     pub produce_conversions: Counter,
     /// Records that were converted for consumers before Kafka 0.11.
     pub fetch_conversions: Counter,
-    /// Record bytes handed to consumers by partitions that this broker follows.
+    /// Record bytes sent to consumers from follower replicas.
     pub follower_bytes_out: Counter,
-    /// How often a consumer was sent to a follower.
+    /// Redirects of consumers to a follower.
     pub preferred_read_replicas: Counter,
-    /// Clients that have said who they are.
     pub logins: Counter,
-    /// Clients that were not let in.
     pub failed_logins: Counter,
-    /// Changed certificates that could not be used.
     pub failed_certificates: Counter,
 }
 

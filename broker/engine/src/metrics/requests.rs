@@ -7,7 +7,8 @@ use std::time::Duration;
 use broker_runtime::metrics::{Histogram, Samples};
 use protocol::ApiKey;
 
-/// Kafka's request types have keys below this, and those of our own have larger ones; anything else was refused before it got here.
+/// Kafka's API keys are below this, and this broker's extensions have higher ones. Requests with unknown keys
+/// are rejected earlier.
 const KEYS: usize = 128;
 
 /// One shard's requests by type.
@@ -24,13 +25,13 @@ impl Default for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Counts a request that took so long from its receipt until its answer's turn.
+    /// Records a request. `latency` is the time from its receipt until its response is next to be sent.
     pub fn record(&self, api_key: i16, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let mut by_key = self.by_key.borrow_mut();
         match usize::try_from(api_key).ok().and_then(|key| by_key.get_mut(key)) {
             Some(slot) => slot.get_or_insert_default().record(took_us),
-            // Nobody fills this table with keys that he makes up.
+            // Ignore unknown keys, so that clients cannot grow the map.
             None if ApiKey::from_i16(api_key).is_none() => {}
             None => self.others.borrow_mut().entry(api_key).or_default().record(took_us),
         }
@@ -65,7 +66,7 @@ impl RequestMetrics {
     }
 }
 
-/// The name of a request type in metrics, as Kafka's.
+/// Kafka's name for the request type, used as a metric label.
 pub fn name_of(api_key: i16) -> &'static str {
     ApiKey::from_i16(api_key).map_or("Unknown", ApiKey::name)
 }

@@ -1,9 +1,9 @@
-//! The figures of a shard's store as metrics.
+//! Exports the statistics of a shard's store as metrics.
 
 use broker_runtime::metrics::Samples;
 use storage::StoreStats;
 
-/// Adds the figures of one shard; `appends_waiting` of its appends wait for room.
+/// Adds one shard's samples. `appends_waiting` is the length of its append queue.
 pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples: &mut Samples) {
     let labels = [("shard", shard)];
     let gauges = [

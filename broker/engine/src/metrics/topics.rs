@@ -1,4 +1,4 @@
-//! Figures of single topics, for as many as `topic_metrics_max` allows: those with the most traffic.
+//! Per-topic metrics, for the `topic_metrics_max` topics with the most traffic.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -9,36 +9,36 @@ use coord::metadata::MetadataImage;
 use storage::TopicIdPartition;
 use uuid::Uuid;
 
-/// Of more topics nothing is counted until deleted ones have been forgotten, which each look at the metrics does.
+/// Further topics are not counted until a scrape has pruned deleted ones.
 const COUNTED_MAX: usize = 20_000;
 
-/// What a shard counts by topic.
+/// A shard's traffic counters by topic id.
 #[derive(Debug, Default)]
 pub struct TopicCounters(RefCell<HashMap<Uuid, TopicTraffic, ahash::RandomState>>);
 
-/// Traffic of one topic since the start.
+/// The traffic of one topic since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TopicTraffic {
     /// Record bytes appended by producers.
     pub bytes_in: u64,
-    /// Record bytes handed to consumers.
+    /// Record bytes sent to consumers.
     pub bytes_out: u64,
     /// Records appended by producers.
     pub messages_in: u64,
 }
 
-/// One topic, as far as a shard or the broker has it.
+/// A topic's traffic and size on one shard or broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TopicFigures {
     traffic: TopicTraffic,
     size_bytes: u64,
 }
 
-/// By name.
+/// Statistics by topic name.
 pub type Topics = HashMap<Arc<str>, TopicFigures, ahash::RandomState>;
 
 impl TopicCounters {
-    /// Counts what has happened to a topic.
+    /// Updates a topic's counters, unless too many other topics are tracked.
     pub fn count(&self, topic_id: Uuid, count: impl FnOnce(&mut TopicTraffic)) {
         let mut by_topic = self.0.borrow_mut();
         if let Some(known) = by_topic.get_mut(&topic_id) {
@@ -48,7 +48,8 @@ impl TopicCounters {
         }
     }
 
-    /// All topics that have partitions or traffic here, with the sizes of the logs; forgets topics that are gone.
+    /// Returns the statistics of all topics with partitions or traffic on this shard, and prunes the counters
+    /// of deleted topics.
     pub fn figures(
         &self,
         image: &MetadataImage,
@@ -80,7 +81,7 @@ impl TopicFigures {
         self.size_bytes += other.size_bytes;
     }
 
-    /// What makes a topic worth showing.
+    /// The key by which topics are ranked for export.
     fn weight(&self) -> (u64, u64) {
         (self.traffic.bytes_in + self.traffic.bytes_out, self.size_bytes)
     }
@@ -93,7 +94,7 @@ pub fn merge(all: &mut Topics, other: Topics) {
     }
 }
 
-/// Adds the figures of the `most` topics with the most traffic.
+/// Adds samples for the `max_topics` topics with the most traffic.
 pub fn collect(topics: Topics, most: usize, samples: &mut Samples) {
     let left_out = topics.len().saturating_sub(most);
     let mut topics: Vec<_> = topics.into_iter().collect();

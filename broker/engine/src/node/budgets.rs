@@ -1,4 +1,4 @@
-//! Limits that all shards draw on together, so that one busy shard can use what the others leave.
+//! Limits that all shards share, so that one busy shard can use the capacity that the others leave unused.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 
 use crate::replication::Pace;
 
-/// Compaction passes that may run at once with few `log_cleaner_threads`: a pass also waits for the disk.
+/// The number of concurrent passes allowed even with fewer `log_cleaner_threads`, because a pass also waits
+/// for the disk.
 const COMPACTION_PASSES_MIN: usize = 4;
 
 /// The budgets of one broker.
@@ -21,20 +22,20 @@ pub struct Budgets {
     pub(crate) moves: Pace,
     /// Uploads to tiered storage.
     pub(crate) remote_copy: Pace,
-    /// Downloads from there.
+    /// Downloads from tiered storage.
     pub(crate) remote_fetch: Pace,
     /// Reads and writes of compaction.
     pub(crate) compaction_io: Mutex<EvenPace>,
-    /// The batches that all shards have appended, as of their last ticks. Compaction slows down while it grows.
+    /// The batches that all shards have appended, as of their last ticks. Compaction slows down while it
+    /// grows.
     pub(crate) appended_batches: AtomicU64,
-    /// How many shards may compact at once. Each gets an equal part of the dedupe buffer.
+    /// How many shards may compact concurrently. Each gets an equal part of the dedupe buffer.
     pub(crate) compaction_passes: usize,
     /// One permit per pass.
     pub(crate) compaction_permits: Semaphore,
 }
 
 impl Budgets {
-    /// For a broker with so many shards.
     pub fn new(config: &Config, shards: usize) -> Self {
         let compaction_passes = shards.min(COMPACTION_PASSES_MIN.max(config.log_cleaner_threads as usize));
         Budgets {
@@ -50,18 +51,18 @@ impl Budgets {
     }
 }
 
-/// Spreads bytes evenly over time.
+/// A rate limiter that spreads bytes evenly over time, without bursts.
 #[derive(Debug, Default)]
 pub(crate) struct EvenPace {
-    /// When what has been let through so far is paid off.
+    /// When the bytes admitted so far will have drained.
     paid_at: Option<Instant>,
 }
 
 impl EvenPace {
-    /// How long to wait before `bytes` more may go.
+    /// Charges `bytes`, and returns how long to wait before transferring them.
     pub(crate) fn delay(&mut self, now: Instant, bytes: usize, bytes_per_second: f64) -> Duration {
         let start = self.paid_at.unwrap_or(now).max(now);
-        // A piece is at most some MB and the rate at least 1 byte/s: far from what a Duration can hold.
+        // A transfer is at most a few MB and the rate at least 1 byte/s, so the `Duration` cannot overflow.
         self.paid_at = Some(start + Duration::from_secs_f64(bytes as f64 / bytes_per_second));
         start - now
     }
@@ -77,13 +78,13 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let mut pace = EvenPace::default();
         let mut delay = |ms, bytes| pace.delay(at(ms), bytes, 1000.0);
-        assert_eq!(delay(0, 500), Duration::ZERO, "the first piece goes at once");
+        assert_eq!(delay(0, 500), Duration::ZERO, "the first transfer is not delayed");
         assert_eq!(delay(0, 500), Duration::from_millis(500));
         assert_eq!(delay(500, 100), Duration::from_millis(500));
         assert_eq!(delay(60_000, 500), Duration::ZERO);
-        assert_eq!(delay(60_000, 1), Duration::from_millis(500), "not what was saved up in a minute");
+        assert_eq!(delay(60_000, 1), Duration::from_millis(500), "an idle minute allows no burst");
         assert_eq!(pace.delay(at(60_501), 1000, 100.0), Duration::ZERO);
-        assert_eq!(pace.delay(at(60_501), 1, f64::MAX), Duration::from_secs(10), "what went has to be paid");
+        assert_eq!(pace.delay(at(60_501), 1, f64::MAX), Duration::from_secs(10), "earlier bytes drain at the old rate");
         let mut unlimited = EvenPace::default();
         assert!((0..1000).all(|_| unlimited.delay(at(0), 1 << 20, f64::MAX).is_zero()));
     }

@@ -14,18 +14,17 @@ use uuid::Uuid;
 /// An online directory other than the primary one.
 #[derive(Debug, Clone)]
 pub struct ExtraDir {
-    /// Where it is.
     pub path: PathBuf,
-    /// An earlier start has opened logs in it, so it must have checkpoints.
+    /// Whether an earlier run has opened logs in the directory, so that it must have checkpoints.
     pub was_opened: bool,
 }
 
 /// The directories do not change while the broker runs. Online ones have the positions of [`LogDirs`].
 #[derive(Debug)]
 pub struct DataDirs {
-    /// What the broker registers with.
+    /// The directories as listed in the broker's registration.
     pub ids: LogDirs,
-    /// The paths of the offline ones.
+    /// The paths of the offline directories.
     pub offline: Vec<PathBuf>,
     /// The primary directory was restored alone, so the others can have partitions that its metadata lacks.
     pub is_primary_outdated: bool,

@@ -1,27 +1,26 @@
-//! Why the broker does not start, or stops.
+//! Fatal errors at startup and at run time.
 
 use std::io;
 use std::path::PathBuf;
 
 use broker_config::{ConfigError, HostPort};
 
-/// Each message is the paragraph that the operator reads: what happened, to what, and what to do.
+/// Each message is written for the operator: it names the failure, the affected resource and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The configuration is refused.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The system cannot run the broker as configured.
     #[error("{0}")]
     Unsuitable(String),
-    /// An address cannot be listened on.
+    /// An address cannot be bound.
     #[error("cannot listen on {address} ({setting}): {source}{}", hint_for_listen(.source))]
     Listen {
         /// `listen` or `admin`.
         setting: &'static str,
         /// The address as configured.
         address: HostPort,
-        /// What the system said.
         source: io::Error,
     },
     /// The data directory cannot be used.
@@ -29,33 +28,28 @@ pub enum Error {
         "cannot use the data directory {path}: {source}; check that it exists, is writable by this user and is on a file system that supports direct I/O (not tmpfs), or choose another with --data-dir"
     )]
     DataDir {
-        /// The directory.
         path: PathBuf,
-        /// What the system said.
         source: io::Error,
     },
-    /// The disk of a data directory fails.
+    /// The disk of a data directory has failed.
     #[error("{reason}")]
     DiskFailed {
         /// The [position](super::DataDirs) of the directory.
         position: usize,
-        /// What has failed, with the path.
+        /// A description of the failure, including the path.
         reason: String,
     },
-    /// A thread cannot be started, or another basic call failed.
+    /// Spawning a thread, or another system call, failed.
     #[error("{what}: {source}{}", hint_for_system(.source))]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
         source: io::Error,
     },
-    /// A shard ended without being asked to.
+    /// A shard exited unexpectedly.
     #[error("shard {shard} stopped: {reason}")]
     ShardStopped {
-        /// Which.
         shard: usize,
-        /// Why.
         reason: String,
     },
 }
@@ -85,13 +79,13 @@ fn hint_for_system(error: &io::Error) -> &'static str {
 }
 
 impl Error {
-    /// An operating system call that failed while doing `what`.
+    /// The error for a failed system call. `context` describes the operation.
     pub fn system(what: impl Into<String>, source: io::Error) -> Self {
         Error::System { what: what.into(), source }
     }
 
-    /// A storage operation in the data directory at `position` failed while doing `what` at startup. The next start can do without an additional
-    /// directory that is broken or too full to open.
+    /// The error for a failed storage operation at startup, in the data directory at `position`. If an
+    /// additional directory is faulty or too full to open, the next start can leave it offline.
     pub fn storage(position: usize, what: &str, error: &storage::StorageError) -> Self {
         let reason = format!("{what}: {error}");
         if position > 0 && (error.is_disk_failure() || error.is_out_of_space()) {

@@ -1,4 +1,4 @@
-//! What is the same on all shards, and how a shard's memory is divided.
+//! The state that all shards share, and the division of a shard's memory.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,20 +19,19 @@ use super::{Budgets, DataDirs};
 use crate::metrics::history::History;
 use crate::rejections::Rejections;
 
-/// With less the cache of a shard cannot hold what is on its way to the disk.
+/// A smaller cache could not hold the data that is waiting to be flushed.
 pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
-/// What the process and its allocator take on top of data is a fifth of a shard's memory, at most so much.
+/// A fifth of a shard's memory, up to this limit, is reserved for process and allocator overhead.
 const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
-/// What a shard keeps besides is a sixth of its memory, between these bounds.
+/// Auxiliary caches get a sixth of a shard's data memory, within these bounds.
 const SPARE_BYTES_MIN: u64 = 5 << 20;
 const SPARE_BYTES_MAX: u64 = 80 << 20;
 
-/// What is the same on all shards and does not change while the broker runs.
+/// State that all shards share for the lifetime of the broker.
 #[derive(Debug)]
 pub struct BrokerInfo {
-    /// All settings.
+    /// The static settings.
     pub config: Config,
-    /// Where the data is.
     pub data_dirs: DataDirs,
     /// See [`DataDirs::devices`].
     pub devices: Vec<Arc<Device>>,
@@ -50,69 +49,68 @@ pub struct BrokerInfo {
     pub file_access: FileAccess,
     /// The cores that the shards run on, by shard.
     pub cores: Vec<usize>,
-    /// Whether each shard stays on its core.
+    /// Whether each shard is pinned to its core.
     pub cores_are_fixed: bool,
     /// Memory of one shard.
     pub shard_memory_bytes: u64,
-    /// `journal_file_bytes` before it was scaled to the volume. It limits batches, so that all nodes accept the same ones.
+    /// `journal_file_bytes` before it was scaled to the volume. It limits batches, so that all nodes accept
+    /// the same ones.
     pub unscaled_journal_file_bytes: u64,
-    /// Segment files that one shard keeps open.
+    /// The maximum number of segment files that one shard keeps open.
     pub shard_open_segments: usize,
-    /// Where clients connect: at least one.
+    /// The client listeners; never empty.
     pub listeners: Vec<ClientListener>,
-    /// Where HTTP is served, with the actual port.
+    /// The bound address of the admin port.
     pub admin_address: SocketAddr,
-    /// Where the schema registry is served, if it is.
+    /// The address of the schema registry, if enabled.
     pub schema_registry_address: Option<SocketAddr>,
-    /// Where records are served over HTTP, if they are.
+    /// The address of the HTTP proxy, if enabled.
     pub http_proxy_address: Option<SocketAddr>,
-    /// Where ZooKeeper's clients connect, if they can.
+    /// The address for ZooKeeper clients, if enabled.
     pub zookeeper_address: OnceLock<SocketAddr>,
     /// Whether this broker has formed a cluster automatically with other brokers on this machine.
     pub has_neighbours: bool,
     /// The directory in which local clusters that share a ZooKeeper port find each other.
     pub chroot_registry: Option<PathBuf>,
-    /// Who asks for operators' pages has to know it, if there is one.
+    /// The token that the admin port requires, if configured.
     pub admin_token: Option<Secret>,
-    /// By what delegation tokens are made, if there are any.
+    /// The secret key for delegation tokens, if they are enabled.
     pub token_key: Option<Secret>,
-    /// Users that a cluster without any gets.
+    /// The users to create in a cluster that has none.
     pub first_users: Vec<UserLine>,
-    /// What makes this node one of several; none on a node by itself.
+    /// The settings for links to other nodes; `None` on a standalone node.
     pub cluster: Option<ClusterInfo>,
-    /// What data is deleted by.
+    /// The clock for time-based deletion.
     pub clock: Arc<DeletionClock>,
-    /// What the console shows of the last minutes.
+    /// Recent metrics for the console.
     pub history: Arc<History>,
-    /// When the process began to start.
+    /// When the process started.
     pub started: Instant,
-    /// The signs of life of all shards, by shard.
+    /// The progress signals that the liveness guard monitors, by shard.
     pub pulses: Vec<Arc<Pulse>>,
 }
 
 impl BrokerInfo {
-    /// The cluster's id as clients are told: in the configured spelling, if there is one.
+    /// The cluster id as reported to clients: in the configured spelling, if there is one.
     pub fn cluster_id_text(&self, id: uuid::Uuid) -> String {
         let configured = self.config.cluster_id.as_ref().filter(|configured| configured.uuid == id);
         configured.map_or_else(|| protocol::uuid_text(id), |configured| configured.text.clone())
     }
 
-    /// The listener that a connection has come to.
     pub fn listener(&self, id: ListenerId) -> &ClientListener {
         &self.listeners[usize::from(id.0)]
     }
 
-    /// The listener that is named first: where people are sent who ask for one address.
+    /// The first configured listener, which is used wherever a single address is needed.
     pub fn main_listener(&self) -> &ClientListener {
         &self.listeners[0]
     }
 
-    /// Number of shards.
     pub fn shards(&self) -> usize {
         self.cores.len()
     }
 
-    /// The part of a shard's memory for data: all but what the process and its allocator take.
+    /// A shard's memory, excluding tiered storage and the process and allocator overhead.
     fn shard_data_bytes(&self) -> u64 {
         let needed = u64::from(self.config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
         data_bytes(self.shard_memory_bytes - self.shard_remote_bytes(), needed)
@@ -132,44 +130,48 @@ impl BrokerInfo {
         }
     }
 
-    /// The part of a shard's memory for requests and answers in flight: half of that for data, but enough for the largest request.
+    /// A shard's budget for requests and responses in flight: half of its data memory, but enough for the
+    /// largest request.
     pub fn shard_request_bytes(&self) -> u64 {
         (self.shard_data_bytes() / 2).max(self.config.socket_request_max_bytes.into())
     }
 
-    /// The part of a shard's memory for the tail cache: what is left.
+    /// The size of a shard's tail cache, which gets the remaining data memory.
     pub fn shard_cache_bytes(&self) -> u64 {
         let others = self.shard_request_bytes() + self.shard_spare_bytes();
         self.shard_data_bytes().saturating_sub(others).max(SHARD_CACHE_BYTES_MIN)
     }
 
-    /// The part of a shard's memory for what makes it quick and could be done without: unused disk buffers, indexes, what is read ahead.
+    /// A shard's memory for auxiliary caches, which only affect performance: free disk buffers, indexes and
+    /// read-ahead.
     fn shard_spare_bytes(&self) -> u64 {
         spare_bytes(self.shard_data_bytes(), self.shard_request_bytes())
     }
 
-    /// Most bytes of disk buffers that a shard keeps for reuse.
+    /// The limit on disk buffers that a shard keeps for reuse.
     pub fn shard_free_buffer_bytes(&self) -> usize {
         (self.shard_spare_bytes() / 5 * 2) as usize
     }
 
-    /// Most bytes of indexes that a shard keeps.
+    /// The size limit of a shard's index cache.
     pub fn shard_index_cache_bytes(&self) -> usize {
         (self.shard_spare_bytes() / 5 * 2) as usize
     }
 
-    /// Most bytes that a shard reads before they are asked for.
+    /// The limit on a shard's read-ahead buffers.
     pub fn shard_read_ahead_bytes(&self) -> usize {
         (self.shard_spare_bytes() / 5) as usize
     }
 
-    /// Most producer entries of a shard: what fits in an eighth of its memory. The cache shrinks by what they take.
+    /// The limit on a shard's producer state entries: as many as fit in an eighth of its memory. The cache
+    /// shrinks by the memory that they use.
     pub fn shard_max_producers(&self) -> usize {
         usize::try_from(self.shard_memory_bytes / 8).unwrap_or(usize::MAX)
             / storage::store::PRODUCER_STATE_BYTES
     }
 
-    /// Most partitions that the fetch sessions of a shard remember: what fits in an eighth of its memory, at most 200,000.
+    /// The limit on partitions in a shard's fetch sessions: as many as fit in an eighth of its memory, up to
+    /// 200,000.
     pub fn shard_max_session_partitions(&self) -> usize {
         const SESSION_PARTITION_BYTES: u64 = 256;
         (self.shard_memory_bytes / 8 / SESSION_PARTITION_BYTES).min(200_000) as usize

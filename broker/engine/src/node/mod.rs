@@ -1,7 +1,8 @@
-//! The node as a whole.
+//! State that belongs to the whole node.
 //!
 //! - `info`: what all shards share, and how a shard's memory is divided;
-//! - `data_dirs`: its online and offline data directories;
+//! - `budgets`: rate and concurrency limits across shards;
+//! - `data_dirs`: the online and offline data directories;
 //! - `share_sessions`: the sessions of share consumers;
 //! - `error`: why the broker fails to start, or stops.
 

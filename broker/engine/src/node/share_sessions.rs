@@ -14,13 +14,13 @@ use tokio::sync::oneshot;
 
 /// The epoch that opens a session.
 pub const OPEN: i32 = 0;
-/// The epoch that closes it.
+/// The epoch that closes a session.
 pub const CLOSE: i32 = -1;
 
 const SESSION_BYTES: usize = 512;
 const PARTITION_BYTES: usize = 40;
 
-/// A member as the holder of locks.
+/// A share group member as the holder of acquisition locks.
 #[derive(Debug)]
 pub struct Holder {
     pub(crate) id: HolderId,
@@ -31,12 +31,13 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Grows by one with each call, so that fetches begin with each partition in turn.
+    /// Increments with each call, so that the first partition of a fetch rotates.
     pub fn next_rotation(&self) -> usize {
         self.fetches.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes when its session gains a partition. The member may have left the group before that, which allows a reset.
+    /// Changes when its session gains a partition. The member may have left the group before that, which
+    /// allows a reset.
     pub(crate) fn assignment(&self) -> usize {
         self.assignments.load(Ordering::Relaxed)
     }
@@ -55,7 +56,7 @@ pub type SessionKey = (String, String);
 pub struct Session {
     /// Stays the same if the member opens its session again.
     pub holder: Arc<Holder>,
-    /// What it fetches.
+    /// The partitions that the member fetches.
     pub partitions: Arc<BTreeSet<TopicIdPartition>>,
     serial: u64,
 }
@@ -146,7 +147,8 @@ impl ShareSessions {
         Ok((session, ended))
     }
 
-    /// Checks a request's epoch and updates the partitions. After [`CLOSE`], the caller releases the session's records.
+    /// Checks a request's epoch and updates the partitions. After [`CLOSE`], the caller releases the
+    /// session's records.
     pub fn advance(
         &self,
         key: &SessionKey,
@@ -180,7 +182,7 @@ impl ShareSessions {
         Ok(entry.session.clone())
     }
 
-    /// The connection that opened `session` is gone. Returns whether that has closed it.
+    /// Handles the close of the connection that opened `session`. Returns whether that closed the session.
     pub fn disconnected(&self, key: &SessionKey, session: &Session) -> bool {
         let mut table = self.table();
         table.entries.get(key).is_some_and(|entry| entry.session.serial == session.serial)

@@ -1,16 +1,19 @@
 //! Tiered storage on one shard: the shell around `storage::remote` and `coord::remote`.
 //!
-//! - `host`, `state`: what it needs from the shard; its settings, state and metrics;
-//! - `tasks`: starts whatever is due, once per tick;
+//! - `host`: the interface to the shard; `state`: settings, state and metrics;
+//! - `tasks`: starts due work, once per tick;
 //! - [`catalog`]: commands to a partition's catalog, on any node;
-//! - `writer`: a leader's changes to its manifest; `upload`: chunks; `retention`, `pages`, `compaction`: old chunks;
-//! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on followers and removed replicas;
+//! - `writer`: a leader's changes to its manifest; `upload`: chunks; `retention`, `pages`, `compaction`: old
+//!   chunks;
+//! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on
+//!   followers and removed replicas;
 //! - `output`: multipart uploads;
 //! - `recovery`: rebuilds a manifest that is lost or outdated;
 //! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `copy`: part of a chunk as a new one;
 //! - [`backup`]: restore points, restores and clones;
 //! - `collector`: deletes garbage, on the catalog's leader; [`quarantine`]: objects that no manifest lists;
-//! - `probe`: checks that the bucket works, that all brokers have the same one, and that the cluster is its current owner;
+//! - `probe`: checks that the bucket works, that all brokers have the same one, and that the cluster is its
+//!   current owner;
 //! - `health`: what the health check reports; `jobs`: operator commands that outlast a request.
 //!
 //! docs/deletion.md lists what authorizes each deletion.

@@ -1,4 +1,5 @@
-//! Connections over real sockets, with a dispatcher that does what the request's first byte pair says.
+//! Tests of connections over real sockets. The API key in a request's first two bytes selects the
+//! dispatcher's behavior.
 
 mod handshakes;
 mod moves;
@@ -28,31 +29,33 @@ use super::connection::REQUEST_BYTES;
 use super::table::SWEEP_INTERVAL;
 use super::{Connection, DispatchOutcome, Limits, MovedConnection, Net, Services};
 
-/// The answer is the request.
+/// Echoes the request.
 const ECHO: i16 = 8;
-/// Answered, like [`ECHO`], only after a [`RELEASE`] has come.
+/// Like [`ECHO`], but the response is delayed until a [`RELEASE`] arrives.
 const HELD: i16 = 1;
-/// Answered at once; lets all held requests go.
+/// Echoes immediately and releases all held requests.
 const RELEASE: i16 = 2;
-/// Not answered.
+/// Gets no response.
 const SILENT: i16 = 3;
 /// Closes the connection.
 const CLOSE: i16 = 4;
-/// Answered with 16 MiB in many segments.
+/// Responds with 16 MiB in many small segments.
 const LARGE: i16 = 5;
 const LARGE_SEGMENTS: usize = 4096;
 const LARGE_SEGMENT_BYTES: usize = 4096;
-/// Answered with 16 MiB in few segments.
+/// Responds with 16 MiB in a few large segments.
 const COARSE: i16 = 6;
 const COARSE_SEGMENTS: usize = 16;
 const COARSE_SEGMENT_BYTES: usize = 1 << 20;
-/// Needs the shard that the body's first byte names; in the answer the byte names the shard that the connection is on.
+/// Counts as a call to the shard in the body's first byte. In the response, that byte is the connection's
+/// current shard.
 const NEEDS: i16 = 7;
-/// The same, answered a little later. To the connection it is a produce request, which never waits for long.
+/// Like `SHARD_CALL`, but responds after a yield. It has the key of Produce, which the connection expects to
+/// complete soon.
 const NEEDS_LATER: i16 = 0;
 /// Echoes and closes.
 const LAST: i16 = 9;
-/// Of a server that has several.
+/// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
 /// No test depends on this; it turns a hang into a failure.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -72,7 +75,7 @@ impl HasMesh for TestShard {
 
 struct TestServer {
     address: SocketAddr,
-    /// The first shard's.
+    /// The budget of shard 0.
     budget: Budget,
     budgets: Vec<Budget>,
     open_in_broker: Arc<AtomicUsize>,
@@ -88,7 +91,7 @@ impl TestServer {
         Self::start_shards(1, budget_bytes, change_limits)
     }
 
-    /// `budget_bytes` for each shard.
+    /// `budget_bytes` is per shard.
     fn start_shards(shards: usize, budget_bytes: u64, change_limits: impl FnOnce(&mut Limits)) -> TestServer {
         let mut limits = Limits { moves: true, ..Limits::from(&Config::default()) };
         change_limits(&mut limits);
@@ -118,7 +121,8 @@ impl TestServer {
             let (done, mut may_listen) = (done.clone(), may_listen.clone());
             let executor = spawn_executor(Default::default(), move || async move {
                 broker_runtime::spawn(pulse.clone().run());
-                // As in the broker, the guard does not let it sleep over its work, or over the stop.
+                // As in the broker, the liveness guard wakes the shard if it misses a wakeup for its work or
+                // for the shutdown.
                 let _running = pulse.begin();
                 let mesh = seed.plant();
                 let shard = Rc::new(TestShard { mesh, net: OnceCell::new(), held: RefCell::default() });
@@ -134,7 +138,7 @@ impl TestServer {
                 );
                 assert!(shard.net.set(net.clone()).is_ok());
                 done.send(()).expect("the test waits");
-                may_listen.wait_for(|now| *now).await.expect("the test goes on");
+                may_listen.wait_for(|now| *now).await.expect("the test is running");
                 let accepting = listen(net.clone(), socket, 1024, ListenerId::default()).expect("listening");
                 broker_runtime::spawn(net.clone().sweep());
                 broker_runtime::spawn(publish_zero_copy_sends(net.clone(), zero_copy_sends));
@@ -158,12 +162,12 @@ impl TestServer {
         stream
     }
 
-    /// Connections that have left for another shard.
+    /// The number of connection moves between shards.
     fn moves(&self) -> u64 {
         self.moves.load(Ordering::Relaxed)
     }
 
-    /// Sends without a copy, up to the last request.
+    /// The number of zero-copy sends, sampled every millisecond.
     fn zero_copy_sends(&self) -> u64 {
         self.zero_copy_sends.load(Ordering::Relaxed)
     }
@@ -177,12 +181,12 @@ impl TestServer {
     fn stop(mut self) {
         self.stops.clear();
         for executor in self.executors.drain(..) {
-            executor.join().expect("an orderly end");
+            executor.join().expect("a clean shutdown");
         }
     }
 }
 
-/// Sends requests with these bodies, as fast as the server takes them, and expects them back.
+/// Pipelines requests with these bodies as fast as the server reads them, and checks that they are echoed.
 fn assert_echoed(stream: &mut TcpStream, key: i16, bodies: &[Vec<u8>]) {
     let wire: Vec<u8> = bodies.iter().flat_map(|body| request(key, body)).collect();
     let mut sender = stream.try_clone().expect("cloned");
@@ -190,7 +194,7 @@ fn assert_echoed(stream: &mut TcpStream, key: i16, bodies: &[Vec<u8>]) {
     for (number, body) in bodies.iter().enumerate() {
         assert!(read_answer(stream) == (key, body.clone()), "the {number}th, {} bytes", body.len());
     }
-    sending.join().expect("joined").expect("all is taken");
+    sending.join().expect("joined").expect("all requests are sent");
 }
 
 async fn publish_zero_copy_sends(net: Rc<Net>, to: Arc<AtomicU64>) {
@@ -211,7 +215,7 @@ fn services(shard: &Rc<TestShard>, moves: Arc<AtomicU64>) -> Services {
         hand_over: Box::new(move |target, moved: MovedConnection| {
             moves.fetch_add(1, Ordering::Relaxed);
             for_moves.mesh.tell(target, move |there| {
-                moved.arrive(there.net.get().expect("set up before anybody listens"));
+                moved.arrive(there.net.get().expect("set up before any shard listens"));
             });
         }),
     }
@@ -282,12 +286,12 @@ fn request(key: i16, body: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes()[..], &key.to_be_bytes(), &[0; 6], body].concat()
 }
 
-/// Reads one answer: key and body.
+/// Returns the API key and body of the next response.
 fn read_answer(stream: &mut TcpStream) -> (i16, Vec<u8>) {
     let mut head = [0; 4];
-    stream.read_exact(&mut head).expect("an answer");
+    stream.read_exact(&mut head).expect("a response");
     let mut frame = vec![0; i32::from_be_bytes(head) as usize];
-    stream.read_exact(&mut frame).expect("the whole answer");
+    stream.read_exact(&mut frame).expect("the whole response");
     (i16::from_be_bytes([frame[0], frame[1]]), frame.split_off(8))
 }
 
@@ -301,7 +305,7 @@ fn is_closed_by_server(stream: &mut TcpStream) -> bool {
 fn wait_until(mut holds: impl FnMut() -> bool) {
     let deadline = std::time::Instant::now() + DEADLINE;
     while !holds() {
-        assert!(std::time::Instant::now() < deadline, "what the test waits for has not happened");
+        assert!(std::time::Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::yield_now();
     }
 }
@@ -327,7 +331,7 @@ fn no_more_requests_are_begun_than_may_be_in_flight_though_they_came_together() 
     client.write_all(&pipelined.concat()).expect("sent");
     client.set_read_timeout(Some(Duration::from_millis(200))).expect("set");
     let mut byte = [0];
-    assert!(client.read(&mut byte).is_err(), "the third request would let the first two go");
+    assert!(client.read(&mut byte).is_err(), "the third request would release the first two");
     client.set_read_timeout(Some(DEADLINE)).expect("set");
     let mut other = server.connect();
     other.write_all(&request(RELEASE, b"5")).expect("sent");
@@ -439,7 +443,8 @@ fn a_client_that_never_reads_is_closed_and_its_memory_given_back() {
     let server = TestServer::start(64 << 20, |limits| limits.stall = Duration::from_millis(100));
     let mut client = server.connect();
     client.write_all(&request(LARGE, b"").repeat(100)).expect("sent");
-    // 1.6 GB are owed; at most one answer and the limit on queued bytes are made before the rest of the requests waits.
+    // The responses total 1.6 GB. The server builds at most the send queue's limit plus one response, and
+    // then delays the remaining requests.
     let mut honest = server.connect();
     honest.write_all(&request(ECHO, b"served meanwhile")).expect("sent");
     assert_eq!(read_answer(&mut honest).1, b"served meanwhile");
@@ -454,12 +459,12 @@ fn a_slow_reader_gets_a_large_answer_whole() {
     let mut client = server.connect();
     client.write_all(&request(LARGE, b"")).expect("sent");
     let mut head = [0; 4];
-    client.read_exact(&mut head).expect("an answer");
+    client.read_exact(&mut head).expect("a response");
     let mut piece = vec![0; 10_007];
     let mut position = 0;
     while position < LARGE_SEGMENTS * LARGE_SEGMENT_BYTES {
         let length = client.read(&mut piece).expect("more");
-        assert!(length > 0, "cut at {position}");
+        assert!(length > 0, "truncated at {position}");
         for (n, byte) in piece[..length].iter().enumerate() {
             assert_eq!(*byte, ((position + n) / LARGE_SEGMENT_BYTES) as u8);
         }
@@ -508,7 +513,7 @@ fn a_stop_finishes_requests_in_progress_and_refuses_new_connections() {
 
 #[test]
 fn many_requests_waiting_on_many_events_do_not_overflow_the_tasks_reference_count() {
-    // 40,000 wakers of one connection: more than a count of 16 bits takes.
+    // 40,000 wakers of one connection would overflow a 16-bit reference count.
     const IN_FLIGHT: usize = 40_000;
     let server = TestServer::start(256 << 20, |limits| limits.in_flight_max = 2 * IN_FLIGHT);
     let mut client = server.connect();
@@ -523,7 +528,7 @@ fn many_requests_waiting_on_many_events_do_not_overflow_the_tasks_reference_coun
     server.stop();
 }
 
-/// CPU time of the thread whose name starts with `name`, in seconds: user, system.
+/// The user and system CPU time of all threads whose name contains `name`, in seconds.
 fn thread_cpu_seconds(name: &str) -> (f64, f64) {
     let tasks = std::fs::read_dir("/proc/self/task").expect("readable");
     let stats = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("stat")).ok());
@@ -535,7 +540,7 @@ fn thread_cpu_seconds(name: &str) -> (f64, f64) {
     fields.fold((0.0, 0.0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
 }
 
-/// Not a test: `cargo test --release -p broker-shard --lib -- --ignored --nocapture measure_receiving`.
+/// A benchmark: `cargo test --release -p broker-shard --lib -- --ignored --nocapture measure_receiving`.
 #[test]
 #[ignore = "a measurement"]
 fn measure_receiving_and_answering() {
@@ -566,7 +571,7 @@ fn measure_receiving_and_answering() {
         let (cpu, start) = (thread_cpu_seconds("shard"), std::time::Instant::now());
         for _ in 0..rounds {
             client.write_all(&wire).expect("sent");
-            client.read_exact(&mut answers).expect("answered");
+            client.read_exact(&mut answers).expect("responses");
         }
         let (requests, cpu_after) = ((rounds * in_flight) as f64, thread_cpu_seconds("shard"));
         println!(
@@ -586,12 +591,12 @@ fn requests_that_have_come_in_part_and_use_up_the_memory_together_are_all_answer
     let (first, rest) = wire.split_at(300 << 10);
     let mut clients: Vec<_> = (0..8).map(|_| server.connect()).collect();
     clients.iter_mut().for_each(|client| client.write_all(first).expect("sent"));
-    // All but one are charged for the second step.
+    // Wait until all frames but one have been charged for their second increment.
     wait_until(|| server.budget.used_bytes() >= 8 * (512 << 10) - (256 << 10));
     std::thread::scope(|scope| {
         for client in &mut clients {
             let mut reader = client.try_clone().expect("cloned");
-            scope.spawn(move || client.write_all(rest).expect("the broker reads on"));
+            scope.spawn(move || client.write_all(rest).expect("the broker keeps reading"));
             scope.spawn(move || assert_eq!(read_answer(&mut reader).1.len(), 2 << 20));
         }
     });
@@ -606,10 +611,10 @@ fn a_client_that_is_not_read_for_want_of_memory_does_not_count_as_stalled() {
     let (first, rest) = wire.split_at(10 << 10);
     let mut client = server.connect();
     client.write_all(first).expect("sent");
-    // Time for it to be closed.
+    // Long enough for the sweep to close a stalled connection.
     std::thread::sleep(2 * SWEEP_INTERVAL);
     drop(all);
-    client.write_all(rest).expect("the broker reads on");
+    client.write_all(rest).expect("the broker keeps reading");
     assert_eq!(read_answer(&mut client).1.len(), 200 << 10);
     server.stop();
 }

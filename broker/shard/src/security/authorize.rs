@@ -1,4 +1,5 @@
-//! What a session may do. What is refused goes to the log under the target `audit`; what is allowed does at the level debug.
+//! Checks a session against the ACLs. Decisions are logged under the target `audit`: denials at info level,
+//! grants at debug level.
 
 use std::sync::Arc;
 
@@ -10,30 +11,28 @@ use coord::security::{Allowed, Operation, Question, ResourceType, Rights, Rules,
 
 use super::Session;
 
-/// The authorizer of a broker, for one question or several of the same moment.
+/// Authorizes the operations of one session against one snapshot of the ACLs.
 #[derive(Clone, Copy)]
 pub struct Authority<'a> {
-    /// The rules; none if everybody may do everything.
+    /// The authorizer settings; `None` if authorization is disabled.
     pub rules: Option<&'a Arc<Rules>>,
-    /// The access control lists.
     pub acls: &'a coord::security::Acls,
-    /// Who asks.
     pub session: &'a Session,
 }
 
 impl<'a> Authority<'a> {
-    /// The rules that hold for the session; none if it may do everything.
+    /// The rules that apply to the session; `None` if it is unrestricted.
     fn rules(&self) -> Option<&'a Arc<Rules>> {
         self.rules.filter(|_| !self.session.is_node)
     }
 
-    /// What the session may do; none if that is everything.
+    /// The session's permissions; `None` if it is unrestricted.
     pub fn rights(&self) -> Option<Rights<'a>> {
         let (acls, asker) = (self.acls, self.session.asker());
         self.rules().map(|rules| Rights { acls, rules, asker })
     }
 
-    /// Whether something may be done to a resource; `request` is what wants to do it.
+    /// Whether the operation is allowed on the resource. `request` names the request type in the audit log.
     pub fn allows(
         &self,
         request: &str,
@@ -48,7 +47,7 @@ impl<'a> Authority<'a> {
         verdict.is_allowed()
     }
 
-    /// The same for a client that was `allowed` something before.
+    /// Like `allows`, but first consults the client's `cache` of earlier grants.
     pub fn still_allows(
         &self,
         allowed: &mut Allowed,
@@ -60,25 +59,26 @@ impl<'a> Authority<'a> {
         let Some(rules) = self.rules() else { return true };
         let decide = || self.allows(request, operation, resource_type, name);
         if broker_log::enabled!(target: "audit", Level::DEBUG) {
-            // All that is allowed goes to the log, too.
+            // Bypass the cache, so that every grant is logged.
             return decide();
         }
         let question = Question { operation, resource_type, name };
         allowed.or_decide(self.acls, rules, self.session.asker(), question, decide)
     }
 
-    /// The same for what leaves out silently what is refused, as a list of all topics does.
+    /// Like `allows`, but without audit logging. For responses that silently omit denied resources, such as a
+    /// list of all topics.
     pub fn shows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.rights().is_none_or(|rights| rights.include(operation, resource_type, name))
     }
 
-    /// Whether something may be done to any resource of the type, existing or not.
+    /// Whether the operation is allowed on at least one resource of the type, existing or not.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         let Some(rules) = self.rules() else { return true };
         allows_any(self.acls, rules, self.session.asker(), operation, resource_type)
     }
 
-    /// What may be done to a resource, as bits with Kafka's numbers (KIP-430).
+    /// The authorized operations on a resource, as a bit field indexed by Kafka's operation codes (KIP-430).
     pub fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         let allowed = resource_type
             .operations()
@@ -87,7 +87,6 @@ impl<'a> Authority<'a> {
         allowed.fold(0, |bits, operation| bits | 1 << operation.wire())
     }
 
-    /// What may be done to the cluster.
     pub fn cluster_operations(&self) -> i32 {
         self.operations(ResourceType::Cluster, CLUSTER_NAME)
     }

@@ -1,7 +1,7 @@
-//! The public keys that tokens of OAUTHBEARER are checked by (a JSON Web Key Set), and where they come from: a file, or a server that is asked over HTTPS.
+//! The JSON Web Key Set (JWKS) that verifies OAUTHBEARER tokens, loaded from a file or an HTTPS endpoint.
 //!
-//! The server is asked when the broker starts, and then again and again on a thread of its own. An answer is bounded in size and time. As long as there is no useful
-//! one, the keys that came last stay in use.
+//! The endpoint is fetched at startup, and then periodically on a dedicated thread. Each fetch is limited in
+//! size and time. After a failure, the previous keys stay in use.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,28 +23,29 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 const LOGGER: &str = "broker::security::jwks";
 
-/// The longest answer that is taken. Providers have some ten keys of less than 2 KiB each.
+/// Providers have about ten keys of less than 2 KiB each.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// How long one answer may take, from the look-up of the server's address to the last byte.
+/// Covers the whole fetch, from the DNS lookup to the last byte.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: u32 = 3;
-/// A token with a key that is not known makes the server be asked early, but not more often than this: anybody can write such tokens.
+/// A token with an unknown key triggers an early refresh, but at most this often, because any client can
+/// forge such tokens.
 const EARLY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Where the keys are.
+/// The location of the key set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// In a file. It is looked at together with the certificates.
+    /// A file, which is checked for changes together with the certificates.
     File(PathBuf),
-    /// At this URL, which begins with `https://`.
+    /// An `https://` URL.
     Server(String),
 }
 
 impl Source {
-    /// What `sasl.oauthbearer.jwks.endpoint.url` names; none if no tokens are taken.
+    /// Parses `sasl.oauthbearer.jwks.endpoint.url`; `None` if it is not set.
     ///
     /// # Errors
-    /// The URL is of another kind.
+    /// The URL has an unsupported scheme.
     pub fn of(config: &Config) -> Result<Option<Source>, String> {
         let Some(url) = &config.sasl_oauthbearer_jwks_endpoint_url else { return Ok(None) };
         if url.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("file:")) {
@@ -61,7 +62,7 @@ impl Source {
         }
     }
 
-    /// The file, if it is one.
+    /// The path of the key set, if it is a file.
     pub fn file(config: &Config) -> Option<PathBuf> {
         match Source::of(config) {
             Ok(Some(Source::File(file))) => Some(file),
@@ -70,8 +71,8 @@ impl Source {
     }
 }
 
-/// The path of a `file:` URL: `/path`, `///path` or `//localhost/path`. Percent escapes are decoded unless the file exists
-/// under its literal name.
+/// The path of a `file:` URL: `/path`, `///path` or `//localhost/path`. Percent escapes are decoded unless
+/// the file exists under its literal name.
 fn file_path(rest: &str) -> PathBuf {
     let local = rest.strip_prefix("//localhost").filter(|path| path.starts_with('/'));
     let path = local.or(rest.strip_prefix("//")).unwrap_or(rest);
@@ -85,21 +86,23 @@ fn wrong(url: &str, problem: &str) -> String {
     format!("sasl_oauthbearer_jwks_endpoint_url {}: {problem}", redact::rejected(url))
 }
 
-/// The present keys; none if no tokens are taken. All shards look here, at logins only.
+/// The current keys, if a key set is configured. Shared by all shards, which read it only during
+/// authentication.
 #[derive(Debug, Default)]
 pub struct KeysInUse {
     keys: RwLock<Option<Arc<TokenKeys>>>,
-    /// Whether a token has come whose key is not there.
+    /// Whether a token with an unknown key was presented since the last refresh.
     lacks_one: Mutex<bool>,
     lacking: Condvar,
     failed_fetches: AtomicU64,
 }
 
 impl KeysInUse {
-    /// Gets the keys. From a server they may come later: who logs in otherwise does not wait for it.
+    /// Loads the keys. A failed fetch is retried later instead of failing the startup, so that other
+    /// mechanisms remain usable.
     ///
     /// # Errors
-    /// What is wrong with the setting or the file.
+    /// The setting or the file is invalid.
     pub fn begin(config: &Config) -> Result<KeysInUse, String> {
         let keys = KeysInUse::default();
         match Source::of(config)? {
@@ -113,10 +116,10 @@ impl KeysInUse {
         Ok(keys)
     }
 
-    /// Reads the file, if they are in one.
+    /// Reloads the keys if they come from a file.
     ///
     /// # Errors
-    /// What is wrong with the file; the keys stay as they are.
+    /// The file is unreadable or invalid. The previous keys stay in use.
     pub fn read_again(&self, config: &Config) -> Result<(), String> {
         let Some(file) = Source::file(config) else { return Ok(()) };
         let read = std::fs::read(&file).map_err(|error| error.to_string());
@@ -127,7 +130,6 @@ impl KeysInUse {
         Ok(())
     }
 
-    /// The keys.
     pub fn get(&self) -> Option<Arc<TokenKeys>> {
         self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -136,13 +138,14 @@ impl KeysInUse {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
     }
 
-    /// A token has come whose key is not there: it may be a new one.
+    /// Requests an early refresh, because the unknown key of a token may be a new one.
     pub fn note_unknown_key(&self) {
         *self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.lacking.notify_all();
     }
 
-    /// Waits for `pause`, or until a key is lacking, but for that not before `early_from`. Whether a key was.
+    /// Waits for `delay`. An unknown key ends the wait early, but not before `not_before`. Returns whether an
+    /// unknown key was seen.
     fn rest(&self, pause: Duration, early_from: Instant) -> bool {
         let end = Instant::now() + pause;
         let mut lacks_one = self.lacks_one.lock().unwrap_or_else(PoisonError::into_inner);
@@ -156,7 +159,7 @@ impl KeysInUse {
         }
     }
 
-    /// Asks the server; whether that was of use.
+    /// Fetches and installs the keys. Returns whether that succeeded.
     fn fetch(&self, config: &Config, url: &str) -> bool {
         match ask(config, url) {
             Ok(found) => {
@@ -193,7 +196,7 @@ impl KeysInUse {
         }
     }
 
-    /// Adds how often the server was asked in vain.
+    /// Adds the count of failed fetches.
     pub fn collect(&self, samples: &mut Samples) {
         samples.counter(
             "broker_token_key_fetches_failed_total",
@@ -204,10 +207,10 @@ impl KeysInUse {
     }
 }
 
-/// Begins to ask the server for its keys regularly, if they come from one.
+/// Starts the thread that refreshes the keys, if they come from an HTTPS endpoint.
 ///
 /// # Errors
-/// There can be no more threads.
+/// The thread cannot be spawned.
 pub fn keep_fetching(info: &Arc<BrokerInfo>, keys: &Arc<KeysInUse>) -> io::Result<()> {
     let Ok(Some(Source::Server(url))) = Source::of(&info.config) else { return Ok(()) };
     let (info, keys) = (Arc::clone(info), Arc::clone(keys));
@@ -235,7 +238,7 @@ fn ask(config: &Config, url: &str) -> Result<KeySet, String> {
     }
 }
 
-/// What asks the server. The files of authorities are read each time: systems renew them.
+/// Builds the HTTPS client. CA certificates are read each time, because the system may have updated them.
 fn client(config: &Config) -> Result<Agent, String> {
     let authorities = match &config.sasl_oauthbearer_jwks_endpoint_truststore_location {
         Some(file) => trusted_certificates(
@@ -290,8 +293,8 @@ mod tests {
         let keys = KeysInUse::default();
         let hour = Duration::from_secs(3600);
         keys.note_unknown_key();
-        assert!(keys.rest(hour, Instant::now()), "it would last an hour");
-        assert!(!keys.rest(Duration::ZERO, Instant::now()), "that one has been told");
+        assert!(keys.rest(hour, Instant::now()), "the wait ends early");
+        assert!(!keys.rest(Duration::ZERO, Instant::now()), "the flag was cleared");
         keys.note_unknown_key();
         let early_from = Instant::now() + Duration::from_millis(20);
         assert!(keys.rest(hour, early_from) && Instant::now() >= early_from);

@@ -11,14 +11,13 @@ use rustls::CertificateError;
 
 use super::Session;
 
-/// How far the client of a connection has come with saying who it is.
 #[derive(Debug, Default)]
 pub struct Login {
     /// The session, once the client has authenticated.
     pub session: Option<Arc<Session>>,
     /// The SASL exchange in progress.
     pub exchange: Option<Exchange>,
-    /// The mechanism of the present session: it stays the same.
+    /// The mechanism of the current session. Reauthentication must use the same one.
     pub mechanism: Option<&'static str>,
     /// The subject of the client's certificate, if it has presented one.
     pub subject: Option<Box<Subject>>,
@@ -28,7 +27,8 @@ impl Login {
     /// Records the certificate of a TLS handshake.
     ///
     /// # Errors
-    /// It has expired. rustls does not check that when a session is resumed, and every resumption issues new tickets.
+    /// The certificate has expired. rustls does not check that when a session is resumed, and every
+    /// resumption issues new tickets.
     pub fn present(&mut self, certificate: &[u8]) -> Result<(), Broken> {
         if self.subject.is_some() {
             return Ok(());
@@ -41,23 +41,21 @@ impl Login {
     }
 }
 
-/// A login that has begun.
+/// A SASL exchange in progress.
 #[derive(Debug)]
 pub struct Exchange {
     /// The name of the SASL mechanism.
     pub mechanism: &'static str,
-    /// The mechanism's state.
     pub method: Method,
     /// The delegation token that the client has named.
     pub token: Option<TokenInUse>,
-    /// Whether its messages come without headers, as after version 0 of SaslHandshake.
+    /// Whether SASL messages are sent without Kafka headers, as after SaslHandshake v0.
     pub is_raw: bool,
 }
 
 /// A delegation token that a client authenticates with.
 #[derive(Debug)]
 pub struct TokenInUse {
-    /// The token id.
     pub id: String,
     /// The principal of the resulting session.
     pub owner: Principal,
@@ -72,10 +70,8 @@ pub struct TokenInUse {
 pub enum Method {
     /// SCRAM-SHA-256 or SCRAM-SHA-512.
     Scram(ScramExchange),
-    /// PLAIN.
     Plain,
-    /// OAUTHBEARER.
     Bearer,
-    /// None while a background thread has it.
+    /// GSSAPI. `None` while a background thread runs a step of the exchange.
     Kerberos(Option<Box<kafka_kerberos::ServerExchange>>),
 }

@@ -19,7 +19,7 @@ pub use session::Session;
 use broker_config::SecurityProtocol;
 use broker_engine::node::BrokerInfo;
 
-/// What others than this machine's users could come in by, in words for the log.
+/// Returns a warning for each unprotected port that other machines can reach.
 pub fn open_doors(info: &BrokerInfo) -> Vec<String> {
     let mut doors = Vec::new();
     let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();

@@ -1,17 +1,18 @@
-//! Who speaks over a connection.
+//! The authenticated identity of a client.
 //!
-//! A request that a broker passes on to the active controller takes the session along, behind the request itself:
+//! When a broker forwards a request to the active controller, it appends the session as a trailer:
 //!
 //! ```text
-//! passed on := Kafka's request | principal string | client address string | listener string | "tokens" or "" string | length u32 of the four | "SESS"
+//! forwarded := Kafka request | principal string | client address string | listener string | "tokens" or "" string | length u32 of the four | "SESS"
 //! string    := length u16 | UTF-8
 //! ```
 //!
-//! For a principal with aliases, the principal string is the last alias, the spelling that earlier releases use, and all its
-//! names follow the listener's as `NUL length ":" name`. Those releases only log the listener of such a request.
+//! For a principal with aliases, the principal string is the last alias, the spelling that earlier releases
+//! use, and all its names follow the listener's as `NUL length ":" name`. Those releases only log the
+//! listener of such a request.
 //!
-//! Handlers ignore what is behind a request, so a node of an earlier version answers it, too. A client that writes such bytes itself gains nothing: its
-//! broker adds the true ones behind them, and only the last ones count.
+//! Handlers ignore trailing bytes, so nodes of earlier releases accept such requests too. A client gains
+//! nothing by forging a trailer: its broker appends the real one, and only the last one counts.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -20,20 +21,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use coord::security::{Asker, Principal};
 use storage::clock::MonotonicMs;
 
-/// Who speaks, from where, and through which listener.
+/// A client's principal, address and listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// Who it is.
     pub principal: Principal,
-    /// The client's address.
     pub client_address: IpAddr,
     /// The name of the listener.
     pub listener: Arc<str>,
-    /// Whether it is a node of this cluster, which may do everything.
+    /// Whether the client is a node of this cluster, which bypasses authorization.
     pub is_node: bool,
-    /// Whether it may make delegation tokens: it has said who it is, and not by a token itself.
+    /// Whether the client may create delegation tokens: it has authenticated, and not with a token.
     pub may_have_tokens: bool,
-    /// When the client has to say again who it is (KIP-368).
+    /// The deadline for reauthentication (KIP-368).
     pub ends: Option<MonotonicMs>,
 }
 
@@ -43,7 +42,7 @@ const TOKENS: &str = "tokens";
 const TAIL_BYTES: usize = 8;
 
 impl Session {
-    /// Of a request that comes from a node of the cluster itself.
+    /// The session of requests that a node of the cluster originates.
     pub fn of_node() -> Session {
         Session {
             principal: Principal::anonymous(),
@@ -55,17 +54,18 @@ impl Session {
         }
     }
 
-    /// Of an operator who uses the console from this address. Whoever gets there may do everything, as a node may; `listener` is the one whose addresses are shown.
+    /// The session of a console operator, which is unrestricted like a node's. Responses show the addresses
+    /// of `listener`.
     pub fn of_operator(client_address: IpAddr, listener: Arc<str>) -> Session {
         Session { client_address, listener, ..Session::of_node() }
     }
 
-    /// As the authorizer asks for it.
+    /// The principal and host that ACLs are matched against.
     pub fn asker(&self) -> Asker<'_> {
         Asker { principal: &self.principal, host: self.client_address }
     }
 
-    /// The request with the session behind it; that of a node has none.
+    /// Returns `request` with the session as its trailer. A node's session adds none.
     pub fn added_to(&self, request: &Bytes) -> Bytes {
         if self.is_node {
             return request.clone();
@@ -82,7 +82,7 @@ impl Session {
         let mut all = BytesMut::with_capacity(request.len() + length + TAIL_BYTES);
         all.put_slice(request);
         for part in parts {
-            let length = u16::try_from(part.len()).expect("names are bounded where they come in");
+            let length = u16::try_from(part.len()).expect("name lengths are checked on input");
             all.put_u16(length);
             all.put_slice(part.as_bytes());
         }
@@ -91,7 +91,8 @@ impl Session {
         all.freeze()
     }
 
-    /// The session behind a request, and the request without it; none if there is no whole one.
+    /// Splits a forwarded request into its session and the original request; `None` if it has no valid
+    /// trailer.
     pub fn split_off(request: &Bytes) -> Option<(Session, Bytes)> {
         let rest = request.strip_suffix(MAGIC)?;
         let (rest, length) = rest.split_last_chunk::<4>()?;

@@ -1,9 +1,10 @@
-//! Certificates and keys: read when the broker starts and whenever their files change, checked before they are used.
+//! Loads and validates certificates and keys, at startup and whenever their files change.
 //!
-//! A file with a mistake changes nothing: new connections get what was there, and the log says what is wrong.
+//! If a changed file is invalid, the error is logged and new connections keep using the previous
+//! configuration.
 //!
-//! A resumed session skips client authentication. Each listener therefore has its own ticket key and session cache, and gets
-//! new ones whenever its files are reloaded.
+//! A resumed session skips client authentication. Each listener therefore has its own ticket key and session
+//! cache, and gets new ones whenever its files are reloaded.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,14 +23,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 
-/// What a listener's clients agree on with this broker.
+/// The TLS configuration of one listener.
 #[derive(Debug, Clone)]
 pub struct ListenerTls {
-    /// For the sessions.
     pub config: Arc<ServerConfig>,
-    /// When the certificate ends, in seconds since the epoch.
+    /// The certificate's expiry time, in seconds since the Unix epoch.
     pub ends_s: i64,
-    /// The content of the files that it was made from.
+    /// A hash of the files that the configuration was loaded from.
     pub fingerprint: Fingerprint,
 }
 
@@ -41,10 +41,10 @@ pub fn all_listeners(config: &Config) -> Vec<Listener> {
     config.client_listeners().unwrap_or_default().into_iter().chain(config.zookeeper_listener()).collect()
 }
 
-/// Reads what a listener needs; none if it has no TLS.
+/// Loads a listener's TLS configuration; `None` if it does not use TLS.
 ///
 /// # Errors
-/// Which setting or file is wrong, and why.
+/// A setting or file is invalid. The message names it.
 pub fn load(config: &Config, listener: &Listener) -> Result<Option<ListenerTls>, String> {
     if !listener.protocol.has_tls() {
         return Ok(None);
@@ -80,7 +80,7 @@ fn read(config: &Config) -> Result<ListenerTls, String> {
     Ok(ListenerTls { config: Arc::new(server), ends_s, fingerprint })
 }
 
-/// The file or the text, of two settings that exclude each other.
+/// Selects between two mutually exclusive settings: a file path and inline text.
 fn source<'c>(
     file: (&'c str, &'c Option<PathBuf>),
     inline: (&'c str, Option<&'c str>),
@@ -145,7 +145,8 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Strin
     }
 }
 
-/// A warning if every user of the machine can read the listener's key. Container engines mount secrets that way.
+/// A warning if every user of the machine can read the listener's key. Container engines mount secrets that
+/// way.
 pub fn exposed_key(config: &Config, listener: &Listener) -> Option<String> {
     use std::os::unix::fs::PermissionsExt;
     let own = config

@@ -1,35 +1,36 @@
-//! What shards report to the main thread, and the phases that it leads them through.
+//! The events that shards report to the main thread, and the phases of their lifecycle.
 
 use broker_runtime::placement::ShardId;
 
-/// What happens to the process.
+/// An event for the main thread.
 #[derive(Debug)]
 pub enum Event {
     /// SIGTERM or SIGINT.
     Signal(i32),
-    /// The shard has reached the phase.
+    /// The shard has completed the phase.
     Reached(ShardId, Phase),
-    /// The shard cannot go on.
+    /// The shard has had a fatal error.
     Failed(ShardId, String),
     /// The disk of the data directory at this position has failed.
     DiskFailed(usize, String),
 }
 
-/// All shards enter a phase together, after the last one has done with the former.
+/// All shards enter a phase together, after the last one has completed the previous phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Open logs, recover.
+    /// Opens and recovers the logs.
     Starting,
-    /// Let a change of the number of shards count. Nothing may be acknowledged before the first shard of each directory has written that down.
+    /// Commits a change of the shard count. Nothing may be acknowledged until the first shard of each
+    /// directory has recorded it.
     Settling,
-    /// Let clients in.
+    /// Accepts clients.
     Serving,
-    /// Clients are still served; other brokers take over what this one leads.
+    /// Still serves clients, while partition leadership moves to other brokers.
     Leaving,
-    /// Let nobody in, finish requests.
+    /// Stops accepting connections, and completes the requests in flight.
     Draining,
-    /// Flush, mark clean.
+    /// Flushes the logs and records a clean shutdown.
     Closing,
-    /// End the executors.
+    /// The executors exit.
     Stopped,
 }

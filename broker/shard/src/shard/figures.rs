@@ -5,19 +5,18 @@ use broker_engine::metrics::topics;
 use broker_engine::transactions::lag::{self, Lags};
 use broker_runtime::metrics::Samples;
 
-/// What a shard answers when somebody asks for the metrics.
 #[derive(Debug, Default)]
 pub struct ShardFigures {
-    /// Values of the shard and of the broker.
+    /// Shard-level and broker-level samples.
     pub samples: Samples,
-    /// Of which only the busiest topics are told.
+    /// Per-topic statistics. Only the busiest topics are exported.
     pub topics: topics::Topics,
-    /// Of which only the largest are told.
+    /// Consumer group lags. Only the largest are exported.
     pub lags: Lags,
 }
 
 impl ShardFigures {
-    /// The metrics of the whole broker.
+    /// Merges the snapshots of all shards into the broker's metrics.
     pub fn of_broker(of_shards: Vec<ShardFigures>, config: &Config) -> Samples {
         let mut all = ShardFigures::default();
         for shard in of_shards {

@@ -1,4 +1,4 @@
-//! What connects the shards with the HTTP layer, which has the schema registry.
+//! State shared between the shards and the HTTP layer, which hosts the schema registry.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -19,46 +19,42 @@ use uuid::Uuid;
 use crate::security::Session;
 use crate::security::tls::ListenerTls;
 
-/// A request to the registry's REST API that has come over a Kafka connection.
+/// A request to the registry's REST API, received over a Kafka connection.
 pub struct RegistryCall {
-    /// The client.
     pub session: Arc<Session>,
     /// The HTTP method.
     pub method: String,
     /// The path and the query.
     pub target: String,
-    /// The body.
     pub body: Bytes,
 }
 
 /// A produced batch whose schemas need checking.
 pub struct BatchCheck {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// What the topic requires.
+    /// The topic's validation settings.
     pub validation: SchemaValidation,
     /// The batch, which is well-formed.
     pub records: Bytes,
 }
 
-/// Work for the registry. The memory budgets of connections bound how much of it waits.
+/// Work for the registry. The memory budgets of connections bound the queue.
 pub enum RegistryJob {
-    /// Its result is an HTTP status and a body.
+    /// Returns an HTTP status and a body.
     Call(RegistryCall, oneshot::Sender<(u16, Bytes)>),
-    /// Its result says whether the batch may be appended.
+    /// Returns whether the batch may be appended.
     Check(BatchCheck, oneshot::Sender<Result<(), AppendFailure>>),
 }
 
-/// The receiving end of the jobs.
 pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;
 
 /// Shared by all shards and HTTP threads.
 pub struct HttpLink {
     /// The limits that the registry and the proxy share with the Kafka listeners.
     pub per_ip: std::sync::OnceLock<Arc<crate::net::per_ip::PerIpLimits>>,
-    /// Returns the bytes in use of the HTTP memory budget, by which the caches shrink.
+    /// Returns the used bytes of the HTTP memory budget. The caches shrink by that amount.
     pub memory_bytes: std::sync::OnceLock<fn() -> usize>,
-    /// The index of the listener whose TLS and users the HTTP ports have.
+    /// The index of the listener whose TLS configuration and users also apply to the HTTP ports.
     pub listener: usize,
     tls: Mutex<Option<Arc<ServerConfig>>>,
     policy_version: AtomicU64,
@@ -66,7 +62,7 @@ pub struct HttpLink {
 }
 
 impl HttpLink {
-    /// `secured` has the TLS configuration of each listener.
+    /// `listener_tls` is indexed by listener.
     pub fn new(listener: usize, secured: &[Option<ListenerTls>]) -> (Arc<HttpLink>, RegistryJobs) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let tls = Mutex::new(secured[listener].as_ref().map(|tls| Arc::clone(&tls.config)));
@@ -102,7 +98,7 @@ impl HttpLink {
         self.policy_version.fetch_add(1, Ordering::Release);
     }
 
-    /// The result fails if the registry's thread has ended.
+    /// Queues a job. The receiver fails if the registry's thread has exited.
     pub fn submit<R>(&self, job: impl FnOnce(oneshot::Sender<R>) -> RegistryJob) -> oneshot::Receiver<R> {
         let (sender, receiver) = oneshot::channel();
         drop(self.jobs.send(job(sender)));
@@ -114,12 +110,12 @@ type CheckedId = (Uuid, SchemaValidation, (Part, SchemaId));
 /// A partition and a producer id.
 pub(crate) type ProducerKey = (TopicIdPartition, i64);
 
-/// One shard's part in the registry and in validation.
+/// A shard's state for the schema registry and schema validation.
 #[derive(Default)]
 pub struct ShardSchemas {
     /// The writer of the schema log.
     pub leader: SchemaLeader,
-    /// Until when a topic accepts an id without asking again.
+    /// The schema ids that each topic has accepted recently, with the expiry time of each entry.
     pub(crate) accepted: RefCell<RecentMap<CheckedId, MonotonicMs>>,
     /// For each producer with waiting batches, a channel that closes when its last one has been appended.
     pub(crate) waiting: RefCell<HashMap<ProducerKey, oneshot::Receiver<()>>>,

@@ -8,7 +8,7 @@ use broker_engine::metadata::table;
 
 use crate::shard::Shard;
 
-/// Brings the settings into force that the shard's image says.
+/// Applies the dynamic configs of the shard's current image.
 pub fn refresh(shard: &Rc<Shard>) {
     let live = Rc::new(LiveConfig::resolve(shard.config(), &shard.image()));
     shard.live.replace(Rc::clone(&live));

@@ -1,7 +1,8 @@
 //! Leaders whose process seems to have exited, until the controller has fenced them.
 //!
-//! A client asks for metadata as soon as its connection to a leader is reset. If the response still names that leader, librdkafka asks again only after up to
-//! a second, and needs another one if the next response drops the broker too. A partition without a leader makes it retry with its short backoff.
+//! A client requests metadata as soon as its connection to a leader is reset. If the response still names
+//! that leader, librdkafka waits up to a second before the next request, and another second if that response
+//! drops the broker too. A partition without a leader makes it retry with its short backoff.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader that is not fenced within this time may be unreachable only from this broker.
 const SUSPICION_MAX: Duration = Duration::from_secs(2);
 
-/// A shard's copy. Holds a broker once for each probe that is running.
+/// One shard's list of suspected leaders. A broker appears once for each running probe.
 #[derive(Debug, Default)]
 pub(crate) struct LostLeaders(RefCell<Vec<BrokerId>>);
 
@@ -38,13 +39,14 @@ impl LostLeaders {
     }
 }
 
-/// `leader` has ended a replication link. All shards count the leader as lost for as long as it refuses connections.
+/// Called when `leader` has closed a replication link. All shards treat it as lost while it refuses
+/// connections, for at most `SUSPICION_MAX`.
 pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
     let is_open_question = || !shard.is_closing.get() && shard.image().is_active(leader);
     if !is_open_question() || shard.replication.lost_leaders.contains(leader) {
         return;
     }
-    // Before the first probe: the clients are already asking.
+    // Broadcast before the first probe, because clients are already requesting metadata.
     announce(shard, leader, true);
     let probing = async {
         while is_open_question() && is_gone(shard, leader).await {
@@ -55,7 +57,7 @@ pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
     announce(shard, leader, false);
 }
 
-/// An exiting process resets connections before it refuses them. A timeout says nothing about the process.
+/// An exiting process resets connections before it refuses them. A timeout is inconclusive.
 async fn is_gone(shard: &Rc<Shard>, node: BrokerId) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
     match runtime::timeout(PROBE_INTERVAL, shard.greet(node)).await {

@@ -2,9 +2,10 @@
 //!
 //! - `state`: [`Shard`] itself; `lost_leaders`, `quotas`, `relays`, `replication`: parts of it;
 //! - `control`: its calls to the control plane;
-//! - `live`: applies dynamic configuration changes;
+//! - `dynamic_config`: applies dynamic configuration changes;
+//! - `http`: state shared with the HTTP layer;
 //! - `peers`: requests to other nodes over console links;
-//! - `event`: what a shard reports to the main thread; `figures`: its contribution to a metrics scrape.
+//! - `event`: what a shard reports to the main thread; `scrape`: its contribution to a metrics scrape.
 
 mod control;
 pub mod event;

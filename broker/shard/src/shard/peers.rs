@@ -1,19 +1,19 @@
-//! What operators ask of other nodes through this one, over links between the nodes ([`broker_engine::links::asking`]).
+//! Operator requests that this node forwards to other nodes over links ([`broker_engine::links::asking`]).
 //!
 //! ```text
-//! request := kind u8 | content
-//! answer  := status u8 | content
+//! request  := kind u8 | content
+//! response := status u8 | content
 //! ```
 //!
-//! | kind | content | answered by |
+//! | kind | request content | response content |
 //! |---|---|---|
-//! | 0 | Kafka's request without its length | Kafka's response with its length |
+//! | 0 | a Kafka request without its length prefix | a Kafka response with its length prefix |
 //! | 1 | nothing | JSON: the points of [`broker_engine::metrics::history`] |
 //! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
 //! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
-//! | 4 | as 0, with a user's [`Session`] behind it | as 0 |
+//! | 4 | as 0, followed by a user's [`Session`] | as 0 |
 //!
-//! Status 0: this is the answer. Status 1: it is UTF-8 text that says why there is none.
+//! Status 0 is success. With status 1, the content is a UTF-8 error message.
 
 use std::io;
 use std::rc::Rc;
@@ -35,16 +35,16 @@ pub const HISTORY: u8 = 1;
 pub const SECURITY: u8 = 2;
 /// A request for the metrics of clients.
 pub const CLIENT_METRICS: u8 = 3;
-/// A kind of its own, because earlier releases would ignore the session and grant everything.
+/// A Kafka request of a user. It is a separate kind because earlier releases would ignore the session and
+/// grant everything.
 pub const USER_REQUEST: u8 = 4;
 
-/// The status of a successful response.
 pub const ANSWERED: u8 = 0;
 
-/// Larger answers are refused: a batch of records that is larger than this is not for looking at.
+/// Larger responses are rejected: a record batch of that size is too large to display.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Has another node answer it.
+/// Forwards a Kafka request to `node` and returns its response.
 pub fn answer_there<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
@@ -58,7 +58,7 @@ pub fn answer_there<'a>(
     })
 }
 
-/// What another node has done in the last minutes.
+/// Fetches another node's recent metrics history.
 pub fn history_of<'a>(
     shard: &'a Rc<Shard>,
     node: BrokerId,
@@ -78,7 +78,8 @@ pub fn client_metrics_of<'a>(
     Box::pin(async move { ask(shard, node, CLIENT_METRICS, id.as_bytes()).await? })
 }
 
-/// The outer error is a failure of the link, the inner one the node's refusal.
+/// Sends a request to `node`. The outer error is a link failure, and the inner one is the node's error
+/// message.
 pub async fn ask(
     shard: &Rc<Shard>,
     node: BrokerId,
@@ -91,7 +92,7 @@ pub async fn ask(
         LinkError::NotProved => {
             "the node runs an earlier version or has a different cluster secret".to_owned()
         }
-        // So a node ends what it does not understand.
+        // A node closes the link on a request that it cannot decode.
         LinkError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             "the node closed the connection; it may run an earlier version".to_owned()
         }

@@ -1,4 +1,4 @@
-//! A shard's record of how much of their quotas clients have used.
+//! Tracks the quota usage of clients on one shard.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -12,21 +12,21 @@ use crate::shard::Shard;
 
 pub(crate) type Limited = (QuotaEntity, QuotaKey);
 
-/// One shard's part in it.
 #[derive(Debug, Default)]
 pub struct ClientQuotas {
-    /// What entities have used: in all on their home, and on any other shard through its own connections.
+    /// Usage by entity: the broker-wide total on the entity's home shard, and that of local connections on
+    /// other shards.
     pub(crate) rates: RefCell<RecentMap<Limited, Rate>>,
-    /// Until when entities wait, as their homes have said.
+    /// The end of each entity's throttling, as reported by its home shard, in monotonic ms.
     pub(crate) waits: RefCell<RecentMap<Limited, i64>>,
     /// The budgets of `controller_mutation_rate`; on the controller's shard only.
     pub(crate) mutations: RefCell<RecentMap<QuotaEntity, TokenBucket>>,
-    /// Connections made, by address.
+    /// Connection creation rates by client address.
     pub(crate) connections: RefCell<RecentMap<IpAddr, Rate>>,
 }
 
 impl ClientQuotas {
-    /// How long the entity has to wait, by what this shard knows.
+    /// Records usage, and returns the throttle time in ms based on this shard's rate.
     pub(crate) fn record(&self, limited: &Limited, quota: f64, amount: f64) -> i64 {
         let now_ms = monotonic_ms().0;
         let mut rates = self.rates.borrow_mut();
@@ -35,7 +35,8 @@ impl ClientQuotas {
         rate.wait_ms(now_ms, quota)
     }
 
-    /// A client has connected: how long it is not read, because its address makes too many connections.
+    /// Records a new connection. Returns how long to delay reading from it, in ms, to enforce the connection
+    /// rate quota of its address.
     pub fn connected(&self, shard: &Shard, address: IpAddr) -> i64 {
         let image = shard.image();
         let quotas = &image.security().quotas;

@@ -13,29 +13,25 @@ use storage::WakeSignal;
 
 const LOGGER: &str = "broker::znodes::relay";
 
-/// Links to nodes that have the tree, of one shard.
 #[derive(Default)]
 pub struct Relays {
     /// The link to each node.
     pub open: RefCell<BTreeMap<BrokerId, Rc<Line>>>,
 }
 
-/// What is to be sent over a link, in order.
+/// A link with its send queue.
 pub struct Line {
-    /// The link.
     pub link: Rc<Link>,
     queue: RefCell<VecDeque<Vec<Bytes>>>,
-    /// The bytes that wait to be sent.
     pub queued_bytes: Cell<usize>,
     to_send: WakeSignal,
-    /// Connections that use it.
+    /// The ZooKeeper client connections that are relayed over the link.
     pub connections: RefCell<BTreeSet<ConnectionId>>,
-    /// Whether the link has been closed.
     pub is_over: Cell<bool>,
 }
 
 impl Line {
-    /// Starts the task that sends.
+    /// Wraps `link` and spawns its send task.
     pub fn new(link: Rc<Link>) -> Rc<Line> {
         let line = Rc::new(Line {
             link,
@@ -59,7 +55,6 @@ impl Line {
         self.to_send.wake();
     }
 
-    /// Closes the link.
     pub fn end(&self) {
         self.is_over.set(true);
         self.link.close();

@@ -10,18 +10,16 @@ use storage::disk::DirectDisk;
 
 use super::lost_leaders::LostLeaders;
 
-/// A shard's part in replication.
 pub struct Replication {
-    /// Its replicas.
     pub replicas: Replicas<DirectDisk>,
-    /// Links of leaders that this shard has taken.
+    /// The links from leaders that this shard has accepted.
     pub(crate) inbound: InboundLinks<Link>,
     /// Leaders that Metadata responses leave out.
     pub(super) lost_leaders: LostLeaders,
 }
 
 impl Replication {
-    /// Without replicas. `catch_up` bounds what followers are sent out of segments.
+    /// `catch_up` limits the rate of segment reads for lagging followers.
     pub fn new(catch_up: Pace) -> Self {
         Replication {
             replicas: Replicas::new(catch_up, FrameSizes::default()),

@@ -37,75 +37,72 @@ use crate::shard::relays::Relays;
 
 const LOGGER: &str = "broker::shard::state";
 
-/// One shard; lives on its executor's thread in an `Rc`.
+/// The state of one shard. It lives in an `Rc` on its executor's thread.
 pub struct Shard {
-    /// Which one.
     pub id: ShardId,
-    /// What is the same on all.
+    /// State shared by all shards.
     pub broker: Arc<BrokerInfo>,
     /// Requests to the controller, and other work off the record path.
     pub control: &'static dyn ControlPlane,
     /// The keys that verify OAUTHBEARER tokens, shared by all shards.
     pub token_keys: Arc<KeysInUse>,
-    /// Takes the metrics that clients push; shared by all shards.
+    /// Receives the metrics that clients push; shared by all shards.
     pub client_metrics: Arc<Collector>,
-    /// The way to the HTTP layer; shared by all shards.
+    /// The interface to the HTTP layer; shared by all shards.
     pub http: Arc<super::http::HttpLink>,
     /// The registry's writers, and schema validation.
     pub schemas: super::http::ShardSchemas,
-    /// Which metrics clients are asked for.
+    /// The metrics that clients are requested to push.
     pub metrics_subscriptions: RefCell<Subscriptions>,
     /// Calls to other shards.
     pub mesh: Mesh<Shard>,
     /// Memory for requests in flight.
     pub budget: Budget,
-    /// Counters.
     pub metrics: ShardMetrics,
-    /// Signs of life for the guard.
+    /// The progress signal that the liveness guard monitors.
     pub pulse: Arc<Pulse>,
-    /// Idle-priority threads, common to all shards.
+    /// Idle-priority threads, shared by all shards.
     pub background: Background,
     /// Links to the cluster's other nodes.
     pub cluster: Rc<Cluster>,
-    /// Sockets, from the moment when clients are let in.
+    /// Client connections. Set before any shard accepts clients.
     pub net: OnceCell<Rc<Net>>,
-    /// What it knows of the cluster.
+    /// The metadata image and, on shard 0, the quorum and the controller.
     pub metadata: ShardMetadata<Shard>,
-    /// The settings in force.
+    /// The effective settings, including dynamic configs.
     pub live: RefCell<Rc<LiveConfig>>,
-    /// Tells the main thread what happens here.
+    /// Reports events to the main thread.
     pub events: mpsc::Sender<Event>,
-    /// The partition logs, from the moment when they are recovered.
+    /// The partition logs. Set after recovery.
     pub store: OnceCell<Store>,
     /// Replicas that are being moved to other directories.
     pub moves: broker_engine::logs::moves::Moves,
-    /// Appends that wait for room.
+    /// Appends that wait for capacity in the store.
     pub append_queue: AppendQueue<Shard>,
     /// Fetch sessions of this shard's connections.
     pub fetch_sessions: RefCell<FetchSessions>,
-    /// Replicas that share partitions with other brokers.
+    /// The state of replicated partitions.
     pub replication: Replication,
-    /// Coordinators of groups.
     pub groups: Groups<Shard>,
     /// Share partitions that this shard leads.
     pub queues: broker_engine::share::Queues<storage::disk::DirectDisk>,
     /// Tiered storage.
     pub remote: broker_engine::remote::Remote<Shard>,
-    /// Coordinators of transactional ids.
     pub transactions: Transactions<Shard>,
-    /// ZooKeeper's clients, and their tree.
+    /// ZooKeeper clients and the znode tree.
     pub znodes: Znodes<Shard>,
     /// Links that carry ZooKeeper sessions to the node that hosts the tree.
     pub znode_relays: Relays,
-    /// Nodes that have to do with transactions: their coordinators, and leaders of their partitions.
+    /// Requests between transaction coordinators and partition leaders on different nodes.
     pub transaction_nodes: AskedNodes,
-    /// Nodes that operators ask through this one.
+    /// Operator requests that are forwarded to other nodes.
     pub console_nodes: AskedNodes,
-    /// How much clients have used that have quotas.
+    /// The quota usage of clients.
     pub quotas: ClientQuotas,
     /// Set when the shard is being shut down.
     pub is_closing: Cell<bool>,
-    /// Becomes true when no more requests are taken: whoever waits for data answers with what there is.
+    /// Becomes true when the shard stops accepting requests. Delayed fetches then respond with the available
+    /// data.
     pub is_draining: watch::Sender<bool>,
 }
 
@@ -122,31 +119,30 @@ impl AsRef<RequestMetrics> for Shard {
 }
 
 impl Shard {
-    /// All settings as they were when the broker started; for those that can change while it runs see [`Shard::live`].
+    /// The static settings. For dynamic configs, see [`Shard::live`].
     pub fn config(&self) -> &Config {
         &self.broker.config
     }
 
-    /// Number of shards.
     pub fn count(&self) -> usize {
         self.broker.shards()
     }
 
-    /// The cluster's metadata as far as this shard has heard. Do not hold it across a wait.
+    /// This shard's current metadata image. Do not hold it across an `await`.
     pub fn image(&self) -> Rc<MetadataImage> {
         self.metadata.image.current()
     }
 
-    /// The settings in force, with what was set at run time.
+    /// The effective settings, including dynamic configs.
     pub fn live(&self) -> Rc<LiveConfig> {
         Rc::clone(&self.live.borrow())
     }
 
-    /// Stops the broker with an error, because this shard cannot keep its promises any more (a sync failed, say). Nothing is flushed: what is
-    /// not durable yet was not acknowledged.
+    /// Stops the broker after a fatal error, such as a failed fsync. Nothing is flushed: data that is not yet
+    /// durable was never acknowledged.
     pub fn fail(&self, reason: impl std::fmt::Display) {
         broker_log::error!(shard = self.id.0, %reason, "fatal error; stopping the broker");
-        // If the main thread is gone the process is ending already.
+        // If the main thread has exited, the process is already terminating.
         let _ = self.events.send(Event::Failed(self.id, reason.to_string()));
     }
 
@@ -159,19 +155,19 @@ impl Shard {
     /// The partition logs.
     ///
     /// # Panics
-    /// Before they are opened: nobody is let in before.
+    /// If the logs are not open yet. They are opened before clients are accepted.
     pub fn store(&self) -> &Store {
-        self.store.get().expect("the logs are open before clients are let in")
+        self.store.get().expect("the logs are open before clients are accepted")
     }
 
-    /// Gives a connection to another shard, with its fetch session.
+    /// Moves a connection and its fetch session to another shard.
     pub fn hand_over(&self, target: ShardId, moved: MovedConnection) {
         let session = self.fetch_sessions.borrow_mut().release(moved.fetch_session());
         self.mesh.tell(target, move |there| {
             if let Some(session) = session {
                 there.fetch_sessions.borrow_mut().adopt(session, clock::monotonic_ms());
             }
-            moved.arrive(there.net.get().expect("opened before any shard lets clients in"));
+            moved.arrive(there.net.get().expect("opened before any shard accepts clients"));
         });
     }
 
@@ -180,12 +176,11 @@ impl Shard {
         self.store().partition(id)
     }
 
-    /// This broker's id.
     pub fn broker_id(&self) -> BrokerId {
         BrokerId(self.config().node_id)
     }
 
-    /// The directories in `strays/` that this shard counts.
+    /// This shard's count of the directories in `strays/`.
     pub async fn stray_partitions(self: Rc<Self>) -> usize {
         let Some(store) = self.store.get() else { return 0 };
         // After a failure the last count applies.
@@ -193,14 +188,15 @@ impl Shard {
         store.stray_partitions()
     }
 
-    /// This shard's tiered logs, and its replicas in `reassigned/`. A directory that cannot be listed counts as one.
+    /// Counts this shard's tiered logs and its replicas in `reassigned/`. A directory that cannot be listed
+    /// counts as one.
     pub async fn tiered_replicas(self: Rc<Self>) -> usize {
         let Some(store) = self.store.get() else { return 0 };
         let open = store.tiered_logs().iter().filter(|log| log.config().tiering.is_some()).count();
         open + store.reassigned_replicas().await.map_or(1, |replicas| replicas.len())
     }
 
-    /// Why this broker takes no records from producers at present, in words; none if it does. Known on shard 0.
+    /// The reason why this broker currently rejects produce requests, if it does. Must be called on shard 0.
     pub fn produce_refusal(&self) -> Option<String> {
         let refusal = self.store.get()?.writable().err();
         match refusal {

@@ -1,9 +1,8 @@
-//! The configs of the group coordinator out of the broker's settings.
+//! Derives the group coordinator's configs from the broker's settings.
 
 use broker_config::{Config, GroupMigration};
 use coord::config::group::{ConsumerGroupMigrationPolicy, GroupConfig};
 
-/// What the coordinators of every shard are told.
 pub fn group_config(config: &Config) -> GroupConfig {
     GroupConfig {
         group_min_session_timeout_ms: config.group_min_session_timeout_ms,

@@ -1,6 +1,8 @@
-//! What group coordinators have to know of the cluster: its topics, and the configs of single groups (`kafka-configs --entity-type groups`).
+//! The cluster metadata that group coordinators need: topics, and per-group configs
+//! (`kafka-configs --entity-type groups`).
 //!
-//! They are told when they are needed next. With thousands of topics each look costs some time, and most changes come many at once.
+//! The views are rebuilt lazily, because that is costly with thousands of topics, and changes usually come in
+//! bursts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use coord::group::consumer::TopicsView;
 use coord::group::{GroupCoordinator, Now, Output};
 use coord::metadata::{MetadataImage, MetadataRecord};
 
-/// What the coordinators of one shard are told; none if it has changed since somebody asked.
+/// The views that the coordinators of one shard share. Each is `None` after it has been invalidated.
 #[derive(Default)]
 pub struct Knowledge {
     topics: RefCell<Option<Rc<TopicsView>>>,
@@ -20,7 +22,7 @@ pub struct Knowledge {
 }
 
 impl Knowledge {
-    /// The shard's image has taken the record.
+    /// Invalidates the views that `record` affects.
     pub fn record_replayed(&self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { .. }
@@ -28,7 +30,7 @@ impl Knowledge {
             | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::Partitions { .. }
             | MetadataRecord::PartitionChange { .. }
-            // Members are given partitions by the racks of their replicas.
+            // Rack-aware assignment depends on the racks of the replicas.
             | MetadataRecord::RegisterBroker(_)
             | MetadataRecord::UnregisterBroker { .. } => drop(self.topics.take()),
             MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Group, .. } => {
@@ -52,13 +54,13 @@ impl Knowledge {
         }
     }
 
-    /// The shard has another image.
+    /// Invalidates all views.
     pub fn image_replaced(&self) {
         self.topics.take();
         self.overrides.take();
     }
 
-    /// Tells a coordinator what it does not know yet.
+    /// Passes the current views to a coordinator, rebuilding them if needed.
     pub fn tell(&self, image: &MetadataImage, coordinator: &mut GroupCoordinator, now: Now) -> Output {
         let mut overrides = self.overrides.borrow_mut();
         coordinator

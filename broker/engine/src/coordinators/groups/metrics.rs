@@ -1,4 +1,4 @@
-//! What the group coordinators of one shard count, under the names that Kafka's metrics have in Prometheus.
+//! Metrics of a shard's group coordinators, under the Prometheus names of Kafka's metrics.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +33,14 @@ const GROUP_STATES: [(&str, &str); 15] = [
 pub struct GroupMetrics {
     /// Offsets committed: one for each partition of each commit.
     pub offset_commits: Counter,
-    /// Offsets that expired, were deleted, or went with their group or topic.
+    /// Offsets that expired or were deleted, including with their group or topic.
     pub offsets_removed: Counter,
     /// Generations of classic groups, and epochs of other groups, that were written.
     pub generations: Counter,
 }
 
 impl GroupMetrics {
-    /// Counts what was appended.
+    /// Updates the counters for appended records.
     pub fn count_records(&self, records: &[GroupRecord<'_>]) {
         for record in records {
             match record {
@@ -59,12 +59,11 @@ impl GroupMetrics {
 }
 
 impl<H: Host> Groups<H> {
-    /// Adds this shard's figures.
-    /// `missing` coordinators should be on the shard and are not.
+    /// Adds this shard's samples. `missing` is the number of its leader partitions without a coordinator.
     pub fn collect(&self, shard: &str, missing: usize, samples: &mut Samples) {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         let mut offsets = 0;
-        // All of them, so that a graph shows none where there is none.
+        // Export every state, so that graphs show zero instead of a gap.
         let none = GROUP_STATES.iter().map(|(kind, state)| ((kind.to_string(), state.to_string()), 0));
         let mut groups: BTreeMap<(String, String), u64> = none.collect();
         let states = self.coordinators.survey(|coordinator| {

@@ -1,8 +1,8 @@
-//! Groups: the first coordinators that are hosted ([`coord::group`]).
+//! Hosts the group coordinators ([`coord::group`]).
 //!
-//! - `knowledge`: what they have to know of the cluster;
-//! - [`config`]: Kafka's `group.*` and `offsets.*` configs out of the broker's settings;
-//! - `metrics`: what is counted.
+//! - `metadata_cache`: their view of the cluster metadata;
+//! - [`config`]: Kafka's `group.*` and `offsets.*` configs, derived from the broker's settings;
+//! - `metrics`: their counters and gauges.
 
 pub mod config;
 mod knowledge;
@@ -24,20 +24,16 @@ use crate::replication::Host;
 
 const LOGGER: &str = "broker::coordinators::groups";
 
-/// The group coordinators of one shard, and what they are told.
+/// The group coordinators of one shard, and the state that they share.
 pub struct Groups<H: Host> {
-    /// The coordinators.
     pub coordinators: Coordinators<H, GroupCoordinator>,
-    /// What they have to know of the cluster.
     pub knowledge: Knowledge,
-    /// What is counted.
     pub metrics: GroupMetrics,
     config: Rc<GroupConfig>,
     memory: Rc<GroupMemory>,
 }
 
 impl<H: Host> Groups<H> {
-    /// None so far.
     pub fn new(config: GroupConfig) -> Self {
         Groups {
             coordinators: Coordinators::default(),
@@ -65,7 +61,8 @@ impl<H: Host> Groups<H> {
         Pool::ALL.into_iter().map(|pool| self.memory.used_bytes(pool)).sum()
     }
 
-    /// A coordinator without groups. The ids of its members come from `seed`, and must differ from those of an earlier start.
+    /// Creates an empty coordinator. Member ids are derived from `seed`, and must differ from those of
+    /// earlier runs.
     pub fn new_coordinator(&self, seed: u64) -> GroupCoordinator {
         let mut coordinator = GroupCoordinator::new(Rc::clone(&self.config), seed);
         coordinator.share_memory(Rc::clone(&self.memory));
@@ -73,7 +70,7 @@ impl<H: Host> Groups<H> {
     }
 }
 
-/// The groups forget their offsets of topics that are deleted.
+/// Removes the committed offsets of deleted topics from all groups.
 pub fn topics_deleted<H: CoordinatorHost<GroupCoordinator>>(host: &Rc<H>, topics: Vec<Rc<str>>) {
     if topics.is_empty() {
         return;
@@ -88,7 +85,7 @@ pub fn topics_deleted<H: CoordinatorHost<GroupCoordinator>>(host: &Rc<H>, topics
     }
 }
 
-/// Tells the coordinator of a streams group how the creation of its internal topics has ended.
+/// Reports the result of creating a streams group's internal topics to its coordinator.
 pub fn end_topic_creation<H: CoordinatorHost<GroupCoordinator>>(
     host: &Rc<H>,
     partition: i32,
@@ -102,7 +99,7 @@ pub fn end_topic_creation<H: CoordinatorHost<GroupCoordinator>>(
     }
 }
 
-/// Says what has been loaded.
+/// Logs a summary of the loaded partitions.
 pub fn log_loaded<H: CoordinatorHost<GroupCoordinator>>(
     shard: usize,
     partitions: &[Rc<Partition<H, GroupCoordinator>>],

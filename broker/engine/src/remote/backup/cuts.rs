@@ -1,7 +1,9 @@
-//! A shard's part in the cuts of a restore point.
+//! The steps of a restore point on one shard: pausing transactions, and recording the offset at which each
+//! log is cut.
 //!
-//! Logs are cut at their high watermarks, which cover all that anybody was told. Transaction coordinators go on appending during the
-//! pause, but send neither responses nor markers, so no transaction begins, grows or ends beyond what their state says.
+//! Logs are cut at their high watermarks, which cover everything that clients have seen as committed.
+//! Transaction coordinators keep appending during the pause, but send neither responses nor markers, so no
+//! transaction begins, grows or ends beyond their recorded state.
 
 use std::cell::RefMut;
 use std::rc::Rc;
@@ -16,12 +18,12 @@ use storage::{PartitionLog, ProducerId};
 
 use crate::remote::RemoteHost;
 
-/// After so long the controller has given up a round that it has not had packed.
+/// A round that has not been packed after this many ticks counts as abandoned by the controller.
 const ROUND_TICKS: i64 = 20;
 
 pub(super) struct Round<D: Disk> {
     token: u64,
-    /// Ends the pause when it is dropped, and what the coordinators had at its start.
+    /// The guard that ends the pause when dropped, and the state of the coordinators at its start.
     pause: Option<(oneshot::Sender<()>, Report)>,
     pub logs: Vec<CutLog<D>>,
 }
@@ -36,14 +38,15 @@ pub(super) fn leadership_of(log: &PartitionLog<impl Disk>) -> Option<Leadership>
     Some(Leadership { id: log.id(), epoch: log.led_in()?, is_tiered: log.config().tiering.is_some() })
 }
 
-/// The same, if the log's high watermark is not behind that of an earlier leader.
+/// Like `leadership_of`, but `None` while the log's high watermark may be behind that of an earlier leader.
 pub(super) fn settled_leadership<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Option<Leadership> {
     let leadership = leadership_of(log).filter(|_| log.check_readable().is_ok() && !log.is_unverified())?;
     let replica = host.replicas().get(&log.id()).filter(|replica| replica.leader_epoch() == leadership.epoch);
     replica.map_or(!log.is_replicated(), |replica| replica.knows_latest_offset()).then_some(leadership)
 }
 
-/// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are saved with their logs.
+/// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are
+/// saved with their logs.
 pub(super) fn is_saved_whole(topic: &str) -> bool {
     [GROUP_METADATA_TOPIC, ZNODES_TOPIC, coord::names::SCHEMAS_TOPIC].contains(&topic)
 }

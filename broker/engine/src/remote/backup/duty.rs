@@ -1,4 +1,4 @@
-//! What is due while this node is the active controller.
+//! Schedules restore points, restores and automatic tiering while this node is the active controller.
 
 use std::rc::Rc;
 
@@ -88,7 +88,8 @@ async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), Failure> 
     }
 }
 
-/// The claim comes first, so that from then on a bucket without it is the wrong one.
+/// Writes the claim before the metadata record, so that a bucket without the claim is known to be the wrong
+/// one.
 async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), Failure> {
     crate::remote::probe::check_shared(&**host, &[])?;
     let backup = Backup {

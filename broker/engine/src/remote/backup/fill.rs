@@ -1,7 +1,8 @@
 //! Restores a shard's logs from the packs of a point. Chunks stay in the bucket.
 //!
-//! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it goes on at its log end offset.
-//! A damaged piece leaves a gap whose offsets count as missing, as after damage to the disk.
+//! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it resumes
+//! at its log end offset. A damaged piece leaves a gap whose offsets count as missing, as after damage to the
+//! disk.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -114,7 +115,8 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     Ok(Report::default())
 }
 
-/// A log whose base entry is lost starts beyond its known offsets. If it is tiered, its leader looks for its chunks.
+/// A log whose base entry is lost starts beyond its known offsets. If it is tiered, its leader searches the
+/// bucket for its chunks.
 fn make_up_for_lost_packs(
     host: &impl RemoteHost,
     point: &Point,
@@ -146,7 +148,8 @@ impl<H: RemoteHost> Target<'_, H> {
         self.log.offsets().log_end_offset
     }
 
-    /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest from its leader.
+    /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest
+    /// from its leader.
     fn check_restoring(&self) -> Result<(), Failure> {
         self.host.image().restoring().map(drop).ok_or(Failure::Outdated)
     }
@@ -162,13 +165,13 @@ impl<H: RemoteHost> Target<'_, H> {
 
     fn skip(&self, piece: &Piece, cause: &RemoteError) {
         let (.., offsets) =
-            self.saved.piece_ranges().find(|(_, own, _)| own == piece).expect("it is one of this log's");
+            self.saved.piece_ranges().find(|(_, own, _)| own == piece).expect("the piece belongs to this log");
         let (first_offset, last_offset) = (offsets.start.0, offsets.end.0 - 1);
         broker_log::error!(partition = name_of(&self.log), first_offset, last_offset, %cause, "cannot restore records");
         self.lost.borrow_mut().push(offsets);
     }
 
-    /// Appends those of the batches that the log lacks.
+    /// Appends the batches that the log does not have yet.
     async fn append(&self, batches: &[u8]) -> Result<(), Failure> {
         for batch in iter_batches(batches) {
             let batch = batch?.checked()?;

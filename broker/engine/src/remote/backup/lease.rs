@@ -1,5 +1,5 @@
-//! Renews the cluster's [lease](storage::remote::Archive::leases) while this node is the active controller. Without a renewal the
-//! cluster writes no restore point and deletes nothing.
+//! Renews the cluster's [lease](storage::remote::Archive::leases) while this node is the active controller.
+//! Without a renewal the cluster writes no restore point and deletes nothing.
 
 use std::rc::Rc;
 
@@ -13,19 +13,23 @@ use crate::controller::commands::submit;
 use crate::remote::state::Failure;
 use crate::remote::{RemoteHost, collector, probe};
 
-/// The low bits of an epoch are random, so that two copies of a cluster come to differ. The others count the renewals.
+/// The low bits of an epoch are random, so that two copies of a cluster diverge. The high bits count the
+/// renewals.
 const RANDOM_BITS: u32 = 24;
-/// After two missed renewals and this many ticks, the cluster that these disks may be a copy of is not running.
+/// These disks may be a copy of another cluster's. That cluster counts as stopped after two missed renewals
+/// plus this many ticks.
 const MARGIN_TICKS: i64 = 10;
-/// A failover or a single bad request explains this many consecutive failures.
+/// This many consecutive failures are not reported, because a failover or a single bad request can cause
+/// them.
 const TOLERATED_FAILURES: u32 = 4;
 
 fn next_epoch(epoch: u64, random: u64) -> u64 {
     (epoch | ((1 << RANDOM_BITS) - 1)).saturating_add(1) | random >> (u64::BITS - RANDOM_BITS)
 }
 
-/// Whether the highest `published` epoch is of a history that a cluster with the `known` one lacks. It may be lower: a snapshot can have
-/// an uncommitted renewal that its original has replaced.
+/// Whether the highest `published` epoch belongs to a history that a cluster with the `known` epoch lacks.
+/// `published` may be the lower one: a disk snapshot can have an uncommitted renewal that its original has
+/// replaced.
 pub(in crate::remote) fn is_of_other_history(published: u64, known: u64) -> bool {
     published != known && published >> RANDOM_BITS >= known >> RANDOM_BITS
 }
@@ -76,7 +80,7 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// The cluster's leases and points. Fails unless it is the current owner.
+/// Returns the cluster's leases and points. Fails unless the cluster is the current owner.
 pub(super) async fn check<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
@@ -131,7 +135,8 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
         return Err(Failure::Outdated);
     }
     archive.put_lease(backup.owner, epoch).await?;
-    // The one before stays, because a listing may miss both an object that is added and one that is deleted concurrently.
+    // Keep the previous lease, because a listing may miss both an object that is added and one that is
+    // deleted concurrently.
     let obsolete = leases.iter().rev().skip(1).map(|old| archive.lease_name(backup.owner, *old));
     collector::delete_uncounted(&**host, obsolete.collect()).await?;
     Ok(true)

@@ -1,12 +1,13 @@
-//! Restore points, restores and clones. The active controller drives them, by [steps](coord::remote::Step) on every shard.
+//! Restore points, restores and clones. The active controller drives them, by [steps](coord::remote::Step) on
+//! every shard.
 //!
 //! | on the controller | on each shard |
 //! |---|---|
-//! | `duty`: what is due; `steps`: sending steps | `steps`: receiving them |
+//! | `scheduler`: starts due work; `steps`: sending steps | `steps`: receiving them |
 //! | `round`: one restore point, and the expiry of old ones | `cuts`: the pause and the cuts; `packer`: packs |
 //! | `restore`: the claim, metadata and progress | `fill`: logs |
 //! | `lease`: proving that the cluster is current; `takeover`: claims, and their reversal | |
-//! | `points`: choosing one; `verify`: reading it | |
+//! | `points`: selecting a restore point; `verify`: verifying it | |
 //! | `topic`: restoring one topic; `tail`: turning packs into chunks | |
 //! | `clone` | `clone`: uploading the source's tail |
 
@@ -84,15 +85,16 @@ pub(super) struct State<D: Disk> {
     chain: RefCell<packer::Chain<D>>,
     /// The latest pack or fill.
     job: RefCell<Option<steps::Job>>,
-    /// What a fill has written, and will have.
+    /// The written and total bytes of the current fill.
     filled_bytes: Cell<(u64, u64)>,
-    /// On the controller: how far a restore is.
+    /// On the controller: the progress of a restore.
     progress: RefCell<Report>,
-    /// On the controller: held while a restore begins.
+    /// On the controller: held while a restore starts or a restore point is written.
     starting: tokio::sync::Mutex<()>,
     /// On the controller: when it last searched for unknown topics.
     searched_ms: Cell<Option<storage::MonotonicMs>>,
-    /// On the controller: the term and owner for which it has renewed the lease, unless that has since turned out to be outdated.
+    /// On the controller: the term and owner for which it has renewed the lease, unless that has since turned
+    /// out to be outdated.
     leased: Cell<Option<(u64, u64)>>,
     /// On the controller: packs that no further point may use.
     damaged_packs: RefCell<BTreeSet<storage::remote::PackId>>,

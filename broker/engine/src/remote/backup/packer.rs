@@ -1,4 +1,4 @@
-//! Saves a shard's logs up to their cuts, with one object. A new leader begins with a base entry.
+//! Uploads a shard's logs up to their cuts, as one pack. A new leader starts with a base entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,16 +18,16 @@ use crate::remote::state::{Failure, name_of, take_quota};
 use crate::remote::writer::Writer;
 use crate::remote::{RemoteHost, upload};
 
-/// A log that is so many chunks behind is left to its uploads.
+/// A log whose uploads are this many chunks behind is not packed.
 const BACKLOG_CHUNKS: usize = 4;
-/// How long chunks that are due may take. What they lack then goes into the pack.
+/// How long to wait for chunk uploads that are due. Records that are in no chunk by then go into the pack.
 const UPLOAD_TICKS: i64 = 20;
 
-/// What the shard's packs hold.
+/// The shard's live packs, and the packed state of each log.
 pub(super) struct Chain<D: Disk> {
-    /// Counts the rounds.
+    /// The number of the latest round.
     round: u64,
-    /// By round.
+    /// Keyed by round.
     packs: BTreeMap<u64, PackId>,
     logs: BTreeMap<TopicIdPartition, (PartitionLog<D>, Saved)>,
 }
@@ -41,10 +41,10 @@ impl<D: Disk> Default for Chain<D> {
 #[derive(Clone, Copy)]
 struct Saved {
     leadership: Leadership,
-    /// Those of its base and of its last entry.
+    /// The rounds of the log's base entry and of its last entry.
     rounds: (u64, u64),
     end: Offset,
-    /// The generation, revision and end of its manifest.
+    /// The generation, revision and end offset of the log's manifest.
     version: Option<(u64, u64, Offset)>,
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn pack<H: RemoteHost>(
     order: PackOrder,
 ) -> Result<Report, Failure> {
     let logs = cuts::end(&*host, token).ok_or(Failure::Outdated)?.logs;
-    // A leadership that lasts until then is the one in the point's metadata.
+    // A leadership that is still valid at this offset is the one in the point's metadata.
     reach(&*host, order.metadata_offset).await?;
     await_chunks(&*host, &logs).await;
     let chain = &host.remote().backup.chain;
@@ -97,7 +97,7 @@ pub(super) async fn pack<H: RemoteHost>(
     if !entries.is_empty() {
         let index = PackIndex { nonce: id.nonce, entries }.to_bytes();
         (id.index_position, id.index_bytes) = (output.position(), index.len() as u32);
-        // Twice, because without an index all pieces are lost.
+        // Write the index twice, because all pieces are lost without it.
         output.write(&index).await?;
         output.write(&index).await?;
         let bytes = output.position();
@@ -159,7 +159,7 @@ async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
     }
 }
 
-/// Writes what is new in a log since its `last` entry.
+/// Writes the changes of a log since its `last` entry.
 async fn save<H: RemoteHost>(
     host: &H,
     output: &mut Output<'_, H>,
@@ -175,7 +175,7 @@ async fn save<H: RemoteHost>(
             let mut manifest =
                 Manifest::clone(&*Writer::of(host, log).ok_or(Failure::Outdated)?.current().await?);
             if tiering.is_copy_disabled && manifest.end < cut.end {
-                // Its offsets must not be used again: groups have committed them.
+                // The log's offsets must not be reused, because groups have committed them.
                 (manifest.end, manifest.last_epoch) = (cut.end, None);
                 manifest.raise_log_start(if manifest.extents.is_empty() { cut.end } else { Offset::ZERO });
             }

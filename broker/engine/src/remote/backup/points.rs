@@ -9,35 +9,34 @@ use storage::remote::{Archive, ClusterInfo, Point, PointId, Points, RemoteError,
 use super::Refusal;
 use crate::remote::RemoteHost;
 
-/// Which point an operator means.
+/// An operator's criteria for selecting a restore point.
 #[derive(Debug, Clone)]
 pub struct Selector {
-    /// Needed if the bucket has several.
+    /// The backup id. Required if the bucket has several backups.
     pub backup: Option<u64>,
-    /// The name or owner id of a cluster. Needed if several have written points side by side.
+    /// The name or owner id of a cluster. Required if several clusters have written points concurrently.
     pub cluster: Option<String>,
-    /// The point is the newest one that is not later.
+    /// Selects the newest point at or before this time.
     pub time_ms: i64,
-    /// Whether it may be partial.
+    /// Whether a partial point may be selected.
     pub allows_partial: bool,
 }
 
-/// A point, and who wrote it.
+/// A restore point, and the cluster that wrote it.
 #[derive(Debug, Clone)]
 pub struct ChosenPoint {
-    /// Its backup.
+    /// The backup id.
     pub backup: u64,
-    /// The point.
     pub id: PointId,
     /// Empty if only release 0.3.0 has run that cluster.
     pub cluster: ClusterInfo,
 }
 
-/// The same, and whether it is this cluster's.
+/// A point, and whether this cluster wrote it.
 pub type ListedPoint = (ChosenPoint, bool);
 
 impl ChosenPoint {
-    /// Names its cluster in a message.
+    /// Formats the point's cluster for messages.
     pub fn cluster_text(&self) -> String {
         let ClusterInfo { name, host, .. } = &self.cluster;
         let known = if name.is_empty() { String::new() } else { format!(" ({name} on {host})") };
@@ -63,7 +62,7 @@ pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, Ref
     Ok(all)
 }
 
-/// A point with its metadata.
+/// Loads a point and its metadata image.
 pub(super) async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, MetadataImage), RemoteError> {
     let (point, mut image) = (archive.point(id).await?, MetadataImage::new());
     let replayed =
@@ -73,7 +72,7 @@ pub(super) async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, Me
         .ok_or_else(|| RemoteError::Corrupt(archive.point_name(&id), FormatError::Content))
 }
 
-/// The same, with advice if the point itself is damaged.
+/// Like `load`, but adds advice to the error if the point itself is damaged.
 pub(super) async fn load_chosen(
     archive: Archive<'_>,
     id: PointId,
@@ -84,7 +83,7 @@ pub(super) async fn load_chosen(
     })
 }
 
-/// The owners among `points` that an operator's word for a cluster stands for.
+/// The owners among `points` whose name or hexadecimal id is `cluster`.
 pub(super) async fn owners_named(
     archive: Archive<'_>,
     points: &Points,
@@ -101,7 +100,7 @@ pub(super) async fn owners_named(
     Ok(named)
 }
 
-/// The point that `selector` means. Fails instead of guessing between clusters.
+/// Returns the point that matches `selector`. Fails if the cluster is ambiguous.
 pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Result<ChosenPoint, Refusal> {
     let mut found = BTreeMap::new();
     for id in backups(host.remote().bucket()?)

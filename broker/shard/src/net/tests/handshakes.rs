@@ -1,4 +1,5 @@
-//! TLS handshakes that go wrong: the session ends with an error that names the cause, and whatever was sent, nothing panics.
+//! Tests of failed TLS handshakes: the session ends with an error that names the cause, and no input causes a
+//! panic.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-/// What both sides have, where every client has to show a certificate. This one has none.
+/// Returns the configs of a server that requires client certificates, and of a client without one.
 fn sides() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -39,7 +40,8 @@ fn sides() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
     (Arc::new(server), Arc::new(client))
 }
 
-/// Has the client say what it has to, changed by `damage`, until the server has had enough or the client has nothing more to say.
+/// Runs a handshake until either side fails, for at most four flights. `corrupt` modifies each of the
+/// client's flights.
 fn shake_hands(
     (server, client): &(Arc<ServerConfig>, Arc<ClientConfig>),
     mut damage: impl FnMut(usize, &mut Vec<u8>),
@@ -49,13 +51,13 @@ fn shake_hands(
     let mut server = server_session(Arc::clone(server)).unwrap();
     let mut heard = Vec::new();
     for flight in 0..4 {
-        // What the server has made of damaged bytes may be nothing that the client understands.
+        // The client may reject the server's reply to corrupted bytes.
         let Ok(Opened { reply: mut said, .. }) = client.open(&mut heard, |_| ()) else { break };
         damage(flight, &mut said);
         match server.open(&mut said, |_| ()) {
             Ok(opened) => heard = opened.reply,
             Err(broken) => {
-                // What the driver does until the connection is closed.
+                // The connection driver makes these calls before it closes the connection.
                 let mut answers = Outgoing::default();
                 answers.push([Bytes::from_static(b"an answer")]);
                 assert_eq!((seal(&mut server, &mut answers), server.goodbye()), (None, None));
@@ -72,7 +74,8 @@ fn a_client_without_a_certificate_is_told_so() {
     assert!(broken.is_about_certificate() && !broken.alert.is_empty(), "{broken:?}");
 }
 
-/// Whole messages that nobody has asked for in the record of a broken one: what is left of them is not looked for after the error.
+/// A corrupt message shares its record with a complete but unexpected one, which must not be processed after
+/// the error.
 #[test]
 fn a_handshake_that_is_damaged_ends_with_an_error_at_most() {
     let sides = sides();
@@ -85,7 +88,7 @@ fn a_handshake_that_is_damaged_ends_with_an_error_at_most() {
                 }
                 let place = place % said.len();
                 said[place] ^= 1 << (place % 8);
-                // The first record, a little longer: its last bytes are another message (ServerHelloDone, which only servers send).
+                // Extend the first record with another message: ServerHelloDone, which only servers send.
                 let length = usize::from(u16::from_be_bytes([said[3], said[4]]));
                 if said.len() >= 5 + length {
                     said.splice(5 + length..5 + length, [14, 0, 0, 0]);
@@ -95,5 +98,5 @@ fn a_handshake_that_is_damaged_ends_with_an_error_at_most() {
             refused += usize::from(outcome.is_err());
         }
     }
-    assert!(refused > 320, "{refused} of 640 are refused");
+    assert!(refused > 320, "{refused} of 640 are rejected");
 }

@@ -1,4 +1,5 @@
-//! Connections that move between shards under load. Each answer says which shard the connection was on.
+//! Tests of connections that move between shards under load. Each response names the connection's current
+//! shard.
 
 use super::*;
 
@@ -8,24 +9,24 @@ fn start() -> TestServer {
     TestServer::start_shards(SHARDS, BUDGET_BYTES, |limits| limits.idle = Duration::from_secs(600))
 }
 
-/// A request that needs `shard`, with a number.
+/// Builds a numbered request that calls `shard`.
 fn needs(key: i16, shard: u8, number: u32) -> Vec<u8> {
     request(key, &[&[shard][..], &number.to_be_bytes()].concat())
 }
 
-/// The shard that the connection was on, and the request's number.
+/// Reads a response. Returns the shard that served it and the request's number.
 fn answered(client: &mut TcpStream) -> (u8, u32) {
     let (_, body) = read_answer(client);
     (body[0], u32::from_be_bytes([body[1], body[2], body[3], body[4]]))
 }
 
-/// The shard that the kernel gave the connection to.
+/// Returns the connection's current shard.
 fn shard_of(client: &mut TcpStream) -> u8 {
     client.write_all(&needs(NEEDS, 0, 0)).expect("sent");
     answered(client).0
 }
 
-/// One request at a time, each for the other shard, until the connection is there.
+/// Sends requests for the other shard, one at a time, until the connection has moved. Returns its new shard.
 fn drive_away(client: &mut TcpStream) -> u8 {
     let home = shard_of(client);
     for number in 0..10_000 {
@@ -43,7 +44,7 @@ fn assert_clean_stop(server: TestServer) {
     let (budgets, open) = (server.budgets.clone(), server.open_in_broker.clone());
     server.stop();
     assert!(budgets.iter().all(|budget| budget.used_bytes() == 0));
-    assert_eq!(open.load(Ordering::Relaxed), 0, "every connection was counted in and out once");
+    assert_eq!(open.load(Ordering::Relaxed), 0, "every connection was added and removed exactly once");
 }
 
 #[test]
@@ -53,14 +54,14 @@ fn pipelined_requests_are_answered_in_order_across_a_move() {
     let mut client = server.connect();
     let home = shard_of(&mut client);
     let mut sender = client.try_clone().expect("cloned");
-    // The client never leaves the connection quiet by itself.
+    // The client sends continuously, so the connection is never idle.
     let sending = std::thread::spawn(move || {
         for number in 0..REQUESTS {
             sender.write_all(&needs(NEEDS_LATER, 1 - home, number)).expect("sent");
         }
     });
     let answers: Vec<_> = (0..REQUESTS).map(|_| answered(&mut client)).collect();
-    sending.join().expect("all is taken");
+    sending.join().expect("all requests are sent");
     assert!(answers.iter().map(|(_, number)| *number).eq(0..REQUESTS));
     let changes = answers.windows(2).filter(|pair| pair[0].0 != pair[1].0).count();
     assert_eq!(server.moves(), 1);
@@ -70,17 +71,18 @@ fn pipelined_requests_are_answered_in_order_across_a_move() {
 
 #[test]
 fn a_move_in_the_middle_of_a_frame_loses_no_byte_of_it() {
-    // Cut within the length, right after it, within a frame that is charged at once, and within one that is charged in steps.
+    // Split within the length prefix, right after it, within a frame that is charged up front, and within one
+    // that is charged incrementally.
     for (body_bytes, sent_before) in [(100, 2), (100, 4), (100, 60), (3_000_000, 5), (3_000_000, 1_200_000)] {
         let server = start();
         let mut client = server.connect();
         let home = shard_of(&mut client);
-        // Together with what has found out the shard, one window …
+        // Together with the request of `shard_of`, these fill the first affinity window.
         for number in 1..64 {
             client.write_all(&needs(NEEDS_LATER, 1 - home, number)).expect("sent");
             assert_eq!(answered(&mut client), (home, number));
         }
-        // … and the other, with the cut frame right behind it.
+        // Fill the second window, immediately followed by the partial frame.
         let body: Vec<u8> = (0..body_bytes).map(|n| (n % 251) as u8).collect();
         let cut = request(ECHO, &body);
         let (before, after) = cut.split_at(sent_before);
@@ -89,7 +91,7 @@ fn a_move_in_the_middle_of_a_frame_loses_no_byte_of_it() {
         assert!((0..100).all(|number| answered(&mut client).1 == number));
         wait_until(|| server.moves() == 1);
         client.write_all(after).expect("sent");
-        assert!(read_answer(&mut client) == (ECHO, body), "{body_bytes} bytes cut at {sent_before}");
+        assert!(read_answer(&mut client) == (ECHO, body), "{body_bytes} bytes split at {sent_before}");
         assert_eq!(shard_of(&mut client), 1 - home);
         assert_clean_stop(server);
     }
@@ -140,7 +142,7 @@ fn a_request_that_waits_keeps_its_connection_where_it_is_until_it_is_answered() 
     }
     client.write_all(&request(RELEASE, &[])).expect("sent");
     assert_eq!(read_answer(&mut client), (HELD, vec![9; 5]));
-    // Behind a request that may wait for long the connection is read on: the release has come through.
+    // The connection keeps reading behind a request that may wait for long, so the release was received.
     assert!((0..200).all(|number| answered(&mut client) == (home, number)));
     assert_eq!(read_answer(&mut client).0, RELEASE);
     assert_clean_stop(server);

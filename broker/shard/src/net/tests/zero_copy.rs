@@ -1,4 +1,5 @@
-//! Sends that the kernel makes no copy of, forced on where it copies after all: what holds for their memory holds all the same.
+//! Tests of zero-copy sends. They are forced on over loopback, where the kernel copies anyway, but the same
+//! rules apply to their buffers.
 
 use broker_config::ZeroCopy;
 
@@ -13,10 +14,10 @@ fn start(mode: ZeroCopy, change_limits: impl FnOnce(&mut Limits)) -> TestServer 
 
 fn read_coarse(client: &mut TcpStream) {
     let mut head = [0; 4];
-    client.read_exact(&mut head).expect("an answer");
+    client.read_exact(&mut head).expect("a response");
     let mut answer = vec![0; i32::from_be_bytes(head) as usize];
     assert_eq!(answer.len(), COARSE_SEGMENTS * COARSE_SEGMENT_BYTES);
-    client.read_exact(&mut answer).expect("the whole answer");
+    client.read_exact(&mut answer).expect("the whole response");
     for (n, segment) in answer.chunks(COARSE_SEGMENT_BYTES).enumerate() {
         assert!(segment.iter().all(|byte| *byte == n as u8), "segment {n}");
     }
