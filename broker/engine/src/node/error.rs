@@ -11,7 +11,7 @@ pub enum Error {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The system cannot run the broker as configured.
+    /// Any other failure, such as an environment or a data directory that does not match the configuration.
     #[error("{0}")]
     Unsuitable(String),
     /// An address cannot be bound.
