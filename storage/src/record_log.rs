@@ -1,8 +1,9 @@
-//! A small durable log of opaque records, for state that is replayed as a whole at each start (the metadata log): records are appended in groups
-//! that are there entirely or not at all, and the log is now and then rewritten from a snapshot.
+//! A small durable log of opaque records, for state that is replayed in full at startup (the metadata log).
+//! Records are appended in atomic groups, and the log is periodically rewritten from a snapshot.
 //!
-//! The file is zero-filled ahead in steps, so that an append is one written-through direct write in place. The last block is written again by the
-//! next append with the same bytes at its front: however a write is torn, what was there before stays as it was.
+//! The file is zero-filled ahead in steps, so that an append is a single in-place direct write with
+//! `O_DSYNC`. The next append rewrites the last block with the same leading bytes, so a torn write cannot
+//! damage earlier data.
 //!
 //! ```text
 //! block 0 (4096 bytes): magic "RECDLOG\0" (8), format version 1 (u32), CRC-32C of the 12 bytes before (u32), zeros
@@ -14,7 +15,8 @@
 //!   20   4  CRC-32C of bytes 0..20 and of the records
 //!   24      records: length (u32), bytes
 //! ```
-//! All integers are little-endian. A group that does not verify is the end of the log, unless a later group does: then it is damage.
+//! All integers are little-endian. An invalid group marks the end of the log. If a valid group follows it,
+//! the log is corrupt.
 
 use crate::{
     disk::{BLOCK, Disk, DiskFile, FrozenBuf, OpenMode, block_align, zero_fill},
@@ -30,31 +32,33 @@ const FILE_MAGIC: [u8; 8] = *b"RECDLOG\0";
 const GROUP_MAGIC: [u8; 4] = *b"RGRP";
 const FORMAT_VERSION: u32 = 1;
 const GROUP_HEADER_BYTES: usize = 24;
-/// The file grows by at least this, so that few appends pay for it.
+/// The file grows in steps of this size, so that few appends pay for zero-filling.
 const GROWTH_BYTES: u64 = if cfg!(test) { 16 * 1024 } else { 256 * 1024 };
 /// A rewritten log is divided into groups of about this size.
 const REWRITE_GROUP_BYTES: usize = 1 << 20;
-/// A larger group is refused: its length field would not hold it.
+/// Larger groups are rejected, so that the length field cannot overflow.
 const MAX_GROUP_BYTES: usize = 1 << 30;
 
-/// A small durable log of opaque records. One writer at a time, which `&mut self` sees to.
+/// A small durable log of opaque records, with a single writer.
 pub struct RecordLog<D: Disk> {
     disk: D,
     path: PathBuf,
     file: D::File,
     /// The end of the zero-filled space.
     allocated: u64,
-    /// Where the next group goes.
+    /// The position of the next group.
     end: u64,
-    /// What the last, partly filled block holds already.
+    /// The contents of the last, partly filled block.
     tail: Vec<u8>,
     next_sequence: u64,
-    /// An operation is under way or was not completed: what is on disk is not known.
+    /// Set while an operation is in progress. If it stays set, the operation did not complete and the state
+    /// on disk is unknown.
     is_unsettled: bool,
 }
 
 impl<D: Disk> RecordLog<D> {
-    /// Opens the log at `path`, or makes an empty one (its directory has to exist), and gives back all its records in order.
+    /// Opens the log at `path`, or creates an empty one, and returns all its records in order. The directory
+    /// must exist.
     pub async fn open(disk: D, path: &Path) -> Result<(Self, Vec<Bytes>), StorageError> {
         match disk.remove(&new_path(path)).await {
             Err(error) if !error.is_not_found() => return Err(error.into()),
@@ -72,7 +76,7 @@ impl<D: Disk> RecordLog<D> {
         let is_shared = file.is_shared().await?;
         let mut log = Self::with(disk, path, file, layout);
         if is_shared {
-            // Appends would go to the backup that holds it by a hard link, too.
+            // A backup has a hard link to the file, and appends must not modify the backup.
             log.rewrite(&records).await?;
             return Ok((log, records));
         }
@@ -80,7 +84,7 @@ impl<D: Disk> RecordLog<D> {
         Ok((log, records))
     }
 
-    /// Creates a log with `records` at `path`, durably, in place of any other.
+    /// Durably creates a log with `records` at `path`, replacing any existing one.
     pub async fn replace<R: AsRef<[u8]>>(disk: D, path: &Path, records: &[R]) -> Result<Self, StorageError> {
         let layout = Layout::of_new_file(records, path)?;
         write_beside(&disk, path, &layout).await?;
@@ -93,7 +97,8 @@ impl<D: Disk> RecordLog<D> {
         Self { disk, path: path.to_owned(), file, allocated, end, tail, next_sequence, is_unsettled: false }
     }
 
-    /// Overwrites what an interrupted append has left behind the end, and makes durable what was found before it.
+    /// Zeroes the remains of an interrupted append after the end of the log, and syncs the valid data before
+    /// them.
     async fn clear_remains(&self, content: &[u8]) -> Result<(), StorageError> {
         let remains = content.get(self.end as usize..).unwrap_or_default();
         if let Some(last) = without_trailing_zeros(remains).len().checked_sub(1) {
@@ -110,8 +115,10 @@ impl<D: Disk> RecordLog<D> {
         Ok(self.file.sync_data().await?)
     }
 
-    /// Appends `records` as one group. When it returns `Ok` they are durable; after a crash there are all of them or none. After an error, or
-    /// if the future is dropped, the log takes no more appends: it has to be opened again.
+    /// Appends `records` as one atomic group, which is durable when this returns `Ok`.
+    ///
+    /// After an error, or if the future is dropped, the log rejects appends until it is reopened. Running out
+    /// of space while growing the file is the exception: the append can be retried.
     pub async fn append<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), StorageError> {
         self.settled()?;
         if records.is_empty() {
@@ -134,7 +141,8 @@ impl<D: Disk> RecordLog<D> {
         Ok(())
     }
 
-    /// Replaces the whole log by `records`, durably and at once: a crash leaves the old log or the new one.
+    /// Durably and atomically replaces the whole log with `records`: a crash leaves either the old log or the
+    /// new one.
     pub async fn rewrite<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), StorageError> {
         self.settled()?;
         let new = Layout::of_new_file(records, &self.path)?;
@@ -147,7 +155,7 @@ impl<D: Disk> RecordLog<D> {
         Ok(())
     }
 
-    /// The size of the log's content in bytes: what a rewrite would save.
+    /// The size of all groups, without the file header and the preallocated space.
     pub fn size_bytes(&self) -> u64 {
         self.end - BLOCK as u64
     }
@@ -160,14 +168,14 @@ impl<D: Disk> RecordLog<D> {
         Ok(())
     }
 
-    /// A preparation that has found no space has changed nothing that counts: it can be tried again.
+    /// Allows a retry after a preparatory step ran out of space, which leaves the log intact.
     fn settle_if_only_space_lacks(&mut self, prepared: &Result<(), StorageError>) {
         if prepared.as_ref().is_err_and(StorageError::is_out_of_space) {
             self.is_unsettled = false;
         }
     }
 
-    /// Sees to it that the file is zero-filled up to `needed` at least.
+    /// Ensures that the file is zero-filled up to at least `needed`.
     async fn grow(&mut self, needed: u64) -> Result<(), StorageError> {
         if needed > self.allocated {
             let target = needed.next_multiple_of(GROWTH_BYTES);
@@ -180,7 +188,7 @@ impl<D: Disk> RecordLog<D> {
     }
 }
 
-/// Where things are in a file, and, of a new one, the bytes themselves.
+/// The write state of a log file. `content` is filled only for a file that has yet to be written.
 struct Layout {
     content: Vec<u8>,
     allocated: u64,
@@ -216,14 +224,14 @@ impl Layout {
     }
 }
 
-/// The records of the log at `path`, which is not changed.
+/// Returns the records of the log at `path` without modifying the file.
 pub(crate) async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Vec<Bytes>, StorageError> {
     let file = disk.open(path, OpenMode::READ).await?;
     let bytes = usize::try_from(file.len().await?).map_err(|_| too_large(path))?;
     decode_file(path, &file.read_at(0, bytes).await?)
 }
 
-/// Writes the new file under another name.
+/// Writes and syncs the new log under a temporary name.
 async fn write_beside<D: Disk>(disk: &D, path: &Path, layout: &Layout) -> Result<(), StorageError> {
     let new = new_path(path);
     match disk.remove(&new).await {
@@ -239,7 +247,7 @@ async fn write_beside<D: Disk>(disk: &D, path: &Path, layout: &Layout) -> Result
     Ok(file.close().await?)
 }
 
-/// Gives the new file the log's name.
+/// Durably renames the temporary file to `path`, and opens it for appends.
 async fn put_in_place<D: Disk>(
     disk: &D,
     path: &Path,
@@ -311,7 +319,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-/// The group at the front of `bytes`: its sequence and its length, if it verifies.
+/// Returns the sequence number and length of the group at the start of `bytes`, if it is valid.
 fn group_at(bytes: &[u8]) -> Option<(u64, usize)> {
     let header = bytes.get(..GROUP_HEADER_BYTES)?;
     if header[..4] != GROUP_MAGIC {
@@ -323,15 +331,15 @@ fn group_at(bytes: &[u8]) -> Option<(u64, usize)> {
     (u32_at(header, 20)? == group_checksum(group)).then_some((sequence, len))
 }
 
-/// The records in the content of a file, for tools. `path` is for errors.
+/// Decodes the records of a log file, for tools. `path` is used only in errors.
 ///
 /// # Errors
-/// The file is corrupt, or of another format.
+/// The file is corrupt or has an unsupported format version.
 pub fn decode_file(path: &Path, content: &Bytes) -> Result<Vec<Bytes>, StorageError> {
     Ok(parse(path, content)?.0)
 }
 
-/// The content of a file with these records, for tools.
+/// Encodes `records` as a complete log file, for tools.
 ///
 /// # Errors
 /// A record is too large.
@@ -341,7 +349,7 @@ pub fn encode_file<R: AsRef<[u8]>>(path: &Path, records: &[R]) -> Result<Vec<u8>
     Ok(content)
 }
 
-/// The records of a file, and where it ends.
+/// Returns the records and the layout of a log file.
 fn parse(path: &Path, content: &Bytes) -> Result<(Vec<Bytes>, Layout), StorageError> {
     let corrupt = |position: usize, what: &str| StorageError::Corrupt {
         path: path.to_owned(),

@@ -1,6 +1,7 @@
-//! How many seeds and crash points the tests of all crates try.
+//! Scaling of the number of seeds and crash points in the tests of all crates.
 //!
-//! `TEST_SCALE` is a factor: 1 is the full sweep that CI runs, and larger values search further. The default keeps `cargo test` short.
+//! `TEST_SCALE` is a factor: 1 is the full sweep that CI runs, and larger values search further. The default
+//! keeps `cargo test` short.
 
 use std::ops::Range;
 
@@ -12,7 +13,7 @@ fn scale() -> f64 {
     scale.unwrap_or_else(|| panic!("TEST_SCALE must be a positive number, not {text:?}"))
 }
 
-/// The seeds to try of a test whose full sweep is `full`: at least one.
+/// The seeds to try in a test whose full sweep is `full`: at least one.
 pub fn seeds(full: Range<u64>) -> Range<u64> {
     full.start..full.start + ((full.end - full.start) as f64 * scale()).ceil() as u64
 }

@@ -1,4 +1,4 @@
-//! The integers of a partition's life as types of their own, so that two that must not be swapped cannot be.
+//! Newtypes for offsets, epochs and ids, so that they cannot be mixed up.
 
 use std::fmt;
 use uuid::Uuid;
@@ -41,7 +41,8 @@ integer_newtype! {
     Offset(i64)
 }
 integer_newtype! {
-    /// The term of a partition's leader; grows with every change of leader. -1 is "unknown", as in Kafka.
+    /// The epoch of a partition's leader, which increases with every leader change. -1 is "unknown", as in
+    /// Kafka.
     LeaderEpoch(i32)
 }
 integer_newtype! {
@@ -89,17 +90,14 @@ impl ProducerId {
     pub const NONE: ProducerId = ProducerId(-1);
 }
 
-/// A partition by its topic's id, which, unlike the name, is never used again after a deletion (KIP-516).
+/// A partition identified by topic id, which, unlike the name, is never reused after a deletion (KIP-516).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicIdPartition {
-    /// The topic's id.
     pub topic_id: Uuid,
-    /// The partition's index in the topic.
     pub partition: PartitionId,
 }
 
 impl TopicIdPartition {
-    /// The partition `partition` of the topic `topic_id`.
     pub const fn new(topic_id: Uuid, partition: PartitionId) -> Self {
         Self { topic_id, partition }
     }

@@ -1,4 +1,5 @@
-//! Waiting within one executor: parked fetches, and the store's own loops. No timers, no threads.
+//! Wakeup primitives within one executor, for parked fetches and the store's loops. They use no timers or
+//! threads.
 
 use ahash::AHashSet;
 use std::{
@@ -9,7 +10,7 @@ use std::{
     task::{Poll, Waker},
 };
 
-/// Waits until the task is polled once more, which it asks for: other tasks of the executor run in between.
+/// Yields once to the other tasks of the executor.
 pub async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -22,7 +23,8 @@ pub async fn yield_now() {
     .await
 }
 
-/// Something that one task waits for and that many logs can trigger: a parked fetch registers one signal with all its partitions.
+/// A signal that one task awaits and many logs can fire: a parked fetch registers one signal with all its
+/// partitions.
 #[derive(Debug, Default)]
 pub struct WakeSignal {
     fired: Cell<bool>,
@@ -30,12 +32,11 @@ pub struct WakeSignal {
 }
 
 impl WakeSignal {
-    /// A signal that has not fired.
     pub fn new() -> Rc<Self> {
         Rc::default()
     }
 
-    /// Fires. What happens before the next [`wait`](Self::wait) is not lost.
+    /// Fires the signal. If no task is waiting, the next [`wait`](Self::wait) returns immediately.
     pub fn wake(&self) {
         self.fired.set(true);
         if let Some(waker) = self.waker.borrow_mut().take() {
@@ -43,12 +44,12 @@ impl WakeSignal {
         }
     }
 
-    /// Whether it has fired since the last wait.
+    /// Whether the signal has fired since the last wait.
     pub fn has_fired(&self) -> bool {
         self.fired.get()
     }
 
-    /// Waits until it fires, and arms it again. One waiter at a time.
+    /// Waits until the signal fires, and resets it. Supports one waiter at a time.
     pub async fn wait(&self) {
         poll_fn(|cx| {
             if self.fired.replace(false) {
@@ -61,11 +62,12 @@ impl WakeSignal {
     }
 }
 
-/// So many entries of a list are looked through for a signal that is there already.
+/// The number of most recent entries that `subscribe` checks for a duplicate.
 const LOOKED_THROUGH: usize = 16;
 
-/// The signals that wait for one thing, in the order in which they came. Those that nobody holds any more are swept out as the list grows, and so are
-/// repetitions: a fetch that others wake comes again and again to a list that nothing happens to.
+/// The signals subscribed to one event, in subscription order. Dropped signals and duplicates are swept out
+/// as the list grows. Duplicates arise when a fetch that other partitions wake keeps resubscribing to an idle
+/// one.
 #[derive(Debug, Default)]
 pub struct WakeList {
     signals: Vec<Weak<WakeSignal>>,
@@ -87,12 +89,12 @@ impl WakeList {
 
     fn sweep(&mut self) {
         let mut seen = AHashSet::new();
-        // In a list that is looked through as a whole nothing is there twice.
+        // A list this short has no duplicates, because `subscribe` checks all of it.
         let has_repetitions = self.signals.len() > LOOKED_THROUGH;
         self.signals.retain(|s| s.strong_count() > 0 && (!has_repetitions || seen.insert(s.as_ptr())));
     }
 
-    /// Wakes and forgets all signals.
+    /// Fires and unsubscribes all signals.
     pub fn wake_all(&mut self) {
         for signal in self.signals.drain(..) {
             if let Some(signal) = signal.upgrade() {
@@ -105,12 +107,11 @@ impl WakeList {
         self.sweep_at = 0;
     }
 
-    /// Whether nobody is registered.
     pub fn is_empty(&self) -> bool {
         self.signals.is_empty()
     }
 
-    /// Bytes of memory held.
+    /// The allocated size of the list.
     pub fn heap_bytes(&self) -> usize {
         self.signals.capacity() * size_of::<Weak<WakeSignal>>()
     }
@@ -124,7 +125,7 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// Wakes all tasks that wait.
+    /// Wakes all waiting tasks.
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get() + 1);
         for waker in self.wakers.take() {
@@ -132,7 +133,7 @@ impl Notify {
         }
     }
 
-    /// Waits until `ready` holds; it is looked at again after every notification.
+    /// Waits until `ready` returns true. It is evaluated again after every notification.
     pub async fn wait_until(&self, mut ready: impl FnMut() -> bool) {
         // The generation in which the waker was stored, and its position.
         let mut registered = None;
@@ -142,7 +143,7 @@ impl Notify {
             }
             let (generation, mut wakers) = (self.generation.get(), self.wakers.borrow_mut());
             match registered {
-                // The waker can change between polls: a call between shards is first polled with one that does nothing.
+                // The waker can change between polls: a cross-shard call is first polled with a no-op waker.
                 Some((stored_in, position)) if stored_in == generation => {
                     Waker::clone_from(&mut wakers[position], cx.waker());
                 }
@@ -157,12 +158,12 @@ impl Notify {
     }
 }
 
-/// Bounds the bytes that are under way to the disk, or from it, at once. Who comes first goes first: a large piece is not passed by small ones for ever.
+/// A FIFO semaphore that limits the bytes of disk I/O in flight. Small requests cannot starve a large one.
 #[derive(Debug)]
 pub(crate) struct ByteGate {
     limit: Cell<usize>,
     used: Cell<usize>,
-    /// In the order in which they came, which is that of their tickets.
+    /// In arrival order, and therefore sorted by ticket.
     waiting: RefCell<VecDeque<Waiting>>,
     next_ticket: Cell<u64>,
 }
@@ -183,20 +184,21 @@ impl ByteGate {
         }
     }
 
-    /// From now on; what is under way already goes on.
+    /// Changes the limit. Operations in flight are not affected.
     pub fn set_limit(&self, limit: usize) {
         if self.limit.replace(limit) < limit {
             self.call_first();
         }
     }
 
-    /// Waits until all who came before have entered and there is room for `bytes` more; a piece larger than the limit goes alone.
+    /// Waits until all earlier waiters have been admitted and `bytes` more fit. A request larger than the
+    /// limit runs alone.
     pub async fn enter(&self, bytes: usize) -> ByteGateGuard<'_> {
         let place = Place { gate: self, ticket: self.next_ticket.get() };
         self.next_ticket.set(place.ticket + 1);
         poll_fn(|cx| place.poll_turn(bytes, cx.waker())).await;
         self.used.set(self.used.get() + bytes);
-        // Giving up the place calls the next, for whom there may be room too.
+        // Leaving the queue wakes the next waiter, which may fit too.
         drop(place);
         ByteGateGuard { gate: self, bytes }
     }
@@ -205,7 +207,7 @@ impl ByteGate {
         self.used.get() == 0 || self.used.get() + bytes <= self.limit.get()
     }
 
-    /// Tells the one whose turn it is to look whether there is room.
+    /// Wakes the first waiter, so that it checks the capacity again.
     fn call_first(&self) {
         let first = self.waiting.borrow().front().map(|first| first.waker.clone());
         if let Some(waker) = first {
@@ -214,7 +216,7 @@ impl ByteGate {
     }
 }
 
-/// The place of one who waits at the gate, if it had to; given up when this is dropped.
+/// A pending `acquire`. Dropping it removes its waiter from the queue, if it had to wait.
 struct Place<'a> {
     gate: &'a ByteGate,
     ticket: u64,
@@ -222,7 +224,8 @@ struct Place<'a> {
 
 impl Place<'_> {
     fn poll_turn(&self, bytes: usize, waker: &Waker) -> Poll<()> {
-        // Dropped when the queue is not borrowed any more: with it a task may go that waits here, too.
+        // Declared first so that it is dropped after the borrow ends: dropping a waker can drop a task that
+        // is also in this queue.
         let _old_waker;
         let waiting = &mut *self.gate.waiting.borrow_mut();
         let is_first = waiting.front().is_none_or(|first| first.ticket >= self.ticket);
@@ -334,10 +337,10 @@ mod tests {
     #[test]
     fn a_limit_that_is_lowered_counts_for_those_who_come_and_one_that_is_raised_for_those_who_wait() {
         let gate = ByteGate::new(100);
-        let first = gate.enter(60).now_or_never().expect("there is room");
+        let first = gate.enter(60).now_or_never().expect("the gate is idle");
         gate.set_limit(80);
         let mut second = std::pin::pin!(gate.enter(30));
-        assert!(second.as_mut().now_or_never().is_none(), "60 are under way");
+        assert!(second.as_mut().now_or_never().is_none(), "60 bytes are in flight");
         gate.set_limit(100);
         assert!(second.now_or_never().is_some());
         drop(first);
@@ -376,16 +379,16 @@ mod tests {
     #[test]
     fn who_gives_up_waiting_does_not_keep_back_those_behind() {
         let gate = ByteGate::new(100);
-        let inside = gate.enter(60).now_or_never().expect("there is room");
+        let inside = gate.enter(60).now_or_never().expect("the gate is idle");
         let (mut large, mut small) = (Box::pin(gate.enter(500)), Box::pin(gate.enter(30)));
-        assert!(large.as_mut().now_or_never().is_none(), "60 are under way");
-        assert!(small.as_mut().now_or_never().is_none(), "it is not its turn");
-        assert!(gate.enter(10).now_or_never().is_none(), "that one waits behind both, and gives up at once");
+        assert!(large.as_mut().now_or_never().is_none(), "60 bytes are in flight");
+        assert!(small.as_mut().now_or_never().is_none(), "it is queued behind the large request");
+        assert!(gate.enter(10).now_or_never().is_none(), "a third request queues behind both");
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(woken.clone());
         assert!(small.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         drop(large);
-        assert!(woken.0.load(Relaxed), "it is its turn now");
+        assert!(woken.0.load(Relaxed), "it is now first in the queue");
         assert!(small.now_or_never().is_some());
         drop(inside);
         assert_eq!((gate.used.get(), gate.waiting.borrow().len()), (0, 0));
@@ -416,7 +419,7 @@ mod tests {
             assert!(entries <= 2 * fetches.len(), "{entries} entries of {} fetches", fetches.len());
             fetches.iter().for_each(|signal| assert_eq!(signal.wait().now_or_never(), Some(())));
             quiet.wake_all();
-            assert!(fetches.iter().all(|signal| signal.has_fired()), "all are still there");
+            assert!(fetches.iter().all(|signal| signal.has_fired()), "all are still subscribed");
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Finds how much I/O a disk can have in flight without delaying commits. It reads no clock.
 //!
-//! A disk that serves one request at a time, or has reached its IOPS limit, delays a commit by everything in flight. A
-//! network volume or an SSD serves many at once. So a window doubles while there is demand for it, and halves when
-//! commits are slower than they were at size 1. Failed attempts back off exponentially.
+//! A disk that serves one request at a time, or has reached its IOPS limit, delays a commit by everything in
+//! flight. A network volume or an SSD serves many at once. So a window doubles while there is demand for it,
+//! and halves when commits are slower than they were at size 1. Failed attempts back off exponentially.
 //!
-//! The shards of a disk share the window. With one each, they would take each other's queueing for the baseline.
+//! The shards of a disk share the window. With one each, they would mistake each other's queueing for the
+//! baseline.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 /// Each decision uses the median latency of this many commits of one shard.
 const SAMPLE_COMMITS: usize = 15;
-/// Samples per shard. It keeps failed attempts out of the p99.
+/// The maximum backoff, in samples per shard. It keeps failed attempts out of the p99.
 const BACKOFF_MAX: usize = 256;
 /// After this many samples, the baseline is measured again: the load may have become lighter.
 const BASELINE_SAMPLES_MAX: usize = 512;
@@ -88,7 +89,7 @@ pub(crate) struct Sampler {
     window: Arc<Window>,
     sample: Sample,
     baseline: Duration,
-    /// For how many more samples it is valid.
+    /// The number of further samples for which `baseline` is valid.
     baseline_samples: usize,
 }
 
@@ -106,7 +107,8 @@ impl Sampler {
         self.baseline
     }
 
-    /// `has_demand` says whether the window was limiting any I/O when the commit ended.
+    /// Records a commit's latency. `has_demand` is whether the window was limiting any I/O when the commit
+    /// ended.
     pub fn note_commit(&mut self, latency: Duration, has_demand: bool) {
         let (size, sample) = (self.size(), &mut self.sample);
         if sample.size != size || sample.commits == SAMPLE_COMMITS {
@@ -135,7 +137,8 @@ mod tests {
         (0..shards).map(|_| Sampler::new(Arc::clone(&window))).collect()
     }
 
-    /// The sorted sizes during 20,000 commits of each shard. The shards' commits differ in latency, and some stall.
+    /// The sorted sizes during 20,000 commits of each shard. The shards' commits differ in latency, and some
+    /// stall.
     fn sizes(samplers: &mut [Sampler], parallelism: usize, has_demand: bool) -> Vec<usize> {
         let mut sizes = Vec::new();
         for commit in 0..20_000 {

@@ -1,10 +1,11 @@
-//! A process that has no file descriptor left. This test is alone in its process: every other one would miss them, too.
+//! Tests file descriptor exhaustion. It needs its own process, because other tests would run out of
+//! descriptors too.
 
 use glommio::LocalExecutorBuilder;
 use std::fs::File;
 use storage::disk::{DirectDisk, Disk, DiskFile, OpenMode};
 
-/// As few as an executor and this test need.
+/// Just enough for an executor and this test.
 const OPEN_FILES: libc::rlim_t = 128;
 
 fn allow_few_files() {
@@ -31,7 +32,7 @@ fn files_are_opened_as_soon_as_there_are_descriptors_again() {
         assert!(!taken.is_empty());
         let path = dir.join("new");
         let mut opening = Box::pin(disk.open(&path, OpenMode::CREATE_NEW));
-        // Meanwhile others go on who need none.
+        // Operations that need no descriptor still proceed.
         for turn in 0..20 {
             let opened = futures::poll!(&mut opening);
             assert!(opened.is_pending(), "{opened:?}");

@@ -1,3 +1,4 @@
+//! Tests of `RecordLog` on a simulated disk: restarts, crashes, corruption and I/O errors.
 use super::*;
 use crate::disk::sim::{SimDisk, SimOp, Survival};
 use futures::executor::LocalPool;
@@ -14,7 +15,7 @@ fn run<R>(future: impl Future<Output = R>) -> R {
 
 fn disk(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
-    run(disk.create_dir_all(path().parent().expect("a directory"))).expect("made");
+    run(disk.create_dir_all(path().parent().expect("a directory"))).expect("created");
     disk
 }
 
@@ -27,7 +28,8 @@ fn record(i: usize) -> Vec<u8> {
     (0..len).map(|k| (i * 31 + k * 7) as u8).collect()
 }
 
-/// Groups of the workload, with a rewrite after the given group that keeps every second record.
+/// Appends `groups` groups. After group `rewrite_after`, rewrites the log with every second record. Pushes
+/// each state to `states` before writing it.
 async fn workload(
     disk: SimDisk,
     groups: usize,
@@ -83,8 +85,8 @@ fn a_crash_at_any_operation_leaves_the_last_acknowledged_state_or_the_one_that_w
             let mut states = Vec::new();
             let outcome = run(workload(disk.clone(), 12, 5, &mut states));
             let after = disk.crash(survival, crash_at * 100 + seed as u64);
-            let records = reopen(&after).expect("a crash is no damage");
-            // The last state was begun, the one before it was acknowledged.
+            let records = reopen(&after).expect("a crash does not corrupt the log");
+            // The last state was being written; the previous one was acknowledged.
             let begun = states.last().cloned().unwrap_or_default();
             let acknowledged = states.iter().rev().nth(1).cloned().unwrap_or_default();
             let is_right = records == begun || (outcome.is_err() && records == acknowledged);
@@ -99,7 +101,7 @@ fn a_lying_sync_is_noticed_by_these_tests() {
     let disk = disk(3);
     let (mut log, _) = run(RecordLog::open(disk.clone(), path())).expect("opens");
     disk.lie_about_syncs();
-    run(log.append(&[b"lost"])).expect("the disk says so");
+    run(log.append(&[b"lost"])).expect("the disk reports success");
     assert!(reopen(&disk.crash(Survival::Nothing, 1)).expect("opens").is_empty());
 }
 
@@ -126,7 +128,7 @@ fn after_a_disk_error_the_log_takes_no_more_appends() {
     run(log.append(&[b"first"])).expect("appends");
     disk.fail_after(SimOp::Write, 0);
     run(log.append(&[b"second"])).expect_err("the disk fails");
-    run(log.append(&[b"third"])).expect_err("and that is final");
+    run(log.append(&[b"third"])).expect_err("the log is poisoned");
 }
 
 #[test]
@@ -141,13 +143,13 @@ fn a_log_that_finds_no_space_keeps_what_it_has_and_goes_on_when_there_is_some() 
         records.push(record.clone());
     }
     run(log.rewrite(&[b"short"])).expect_err("there is no space for another file");
-    run(log.append(&[&record])).expect_err("there is none for more of this one");
+    run(log.append(&[&record])).expect_err("there is no space to grow the file");
     assert_eq!(reopen(&disk).expect("opens"), records);
     disk.make_room();
-    run(log.append(&[&record])).expect("there is room");
+    run(log.append(&[&record])).expect("space was freed");
     records.push(record);
     assert_eq!(reopen(&disk).expect("opens"), records);
-    run(log.rewrite(&[b"short"])).expect("there is room");
+    run(log.rewrite(&[b"short"])).expect("space was freed");
     assert_eq!(reopen(&disk).expect("opens"), [&b"short"[..]]);
 }
 

@@ -1,4 +1,4 @@
-//! A backup in the bucket: the restore points of a cluster, and of the clusters that it has taken over from.
+//! A backup in the bucket: the restore points of a cluster and of its predecessors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,11 @@ const POINT_BYTES_MAX: usize = 128 << 20;
 
 const REQUESTS_AT_ONCE: usize = 8;
 
-/// See the module.
+/// A handle to one backup in a bucket.
 #[derive(Clone, Copy)]
 pub struct Archive<'a> {
-    /// Where it is.
     pub bucket: &'a dyn Bucket,
-    /// Random.
+    /// The randomly chosen id of the backup.
     pub id: u64,
 }
 
@@ -27,14 +26,15 @@ pub struct Archive<'a> {
 #[derive(Debug, Default)]
 pub struct PackSizes(BTreeMap<String, u64>);
 
-/// What a point has of some partitions.
+/// The logs of selected partitions in a restore point.
 #[derive(Debug, Default)]
 pub struct SavedLogs {
-    /// According to the intact indexes.
+    /// The logs according to the intact pack indexes.
     pub logs: BTreeMap<TopicIdPartition, SavedLog>,
-    /// Why packs have no readable index. The logs of their shards may be absent, or end too early.
+    /// One error per pack without a readable index. The logs of those packs' shards may be absent, or end too
+    /// early.
     pub lost_packs: Vec<RemoteError>,
-    /// For [`Archive::read`].
+    /// The pack sizes to pass to [`Archive::read`].
     pub sizes: PackSizes,
 }
 
@@ -53,21 +53,21 @@ impl Archive<'_> {
         format!("{}/{}", self.directory("packs"), id.file())
     }
 
-    /// Lists its points.
+    /// Lists the restore points of the backup.
     pub async fn points(&self) -> Result<Points, RemoteError> {
         Ok(Points::new(
             self.bucket.list(&self.directory("points")).await?.iter().filter_map(|file| PointId::parse(file)),
         ))
     }
 
-    /// Reads one.
+    /// Downloads and validates a restore point.
     pub async fn point(&self, id: PointId) -> Result<Point, RemoteError> {
         let name = self.point_name(&id);
         let point: Point = self.document(&name, POINT_BYTES_MAX).await?;
         (point.id == id).then_some(point).ok_or(RemoteError::Corrupt(name, FormatError::Content))
     }
 
-    /// Writes one, unless it would be too large to read.
+    /// Uploads a restore point. Fails if it would be too large to read back.
     pub async fn put_point(&self, point: &Point) -> Result<(), RemoteError> {
         let (name, bytes) = (self.point_name(&point.id), point.to_bytes());
         if bytes.len() > POINT_BYTES_MAX {
@@ -77,7 +77,7 @@ impl Archive<'_> {
         self.bucket.put(&name, bytes).await
     }
 
-    /// Reads a whole object. One that is larger than `max_bytes` is corrupt, and is not downloaded.
+    /// Reads a whole object. An object larger than `max_bytes` counts as corrupt and is not downloaded.
     pub(super) async fn document<T: Document>(&self, name: &str, max_bytes: usize) -> Result<T, RemoteError> {
         rereading(async || {
             let bytes = self.bucket.get(name, max_bytes).await?.ok_or(FormatError::Content);
@@ -88,7 +88,7 @@ impl Archive<'_> {
         .await
     }
 
-    /// A point's snapshot, decrypted.
+    /// Returns the decrypted metadata snapshot of a point.
     pub fn metadata(&self, point: &Point) -> Result<Bytes, RemoteError> {
         self.decrypted(&self.point_name(&point.id), point.metadata.clone(), point.is_encrypted)
     }
@@ -101,14 +101,15 @@ impl Archive<'_> {
         }
     }
 
-    /// The packs of a point. A partial one needs those of the points back to a complete one.
+    /// Returns the packs of a point. A partial point also needs the packs of earlier points, back to the last
+    /// complete one.
     async fn packs(&self, point: &Point) -> Result<BTreeSet<PackId>, RemoteError> {
         let mut packs: BTreeSet<_> = point.packs.iter().copied().collect();
         if !point.id.is_complete {
             let Points { expired, kept } = self.points().await?.of(point.id.owner);
             for id in expired.into_iter().chain(kept).rev().filter(|id| *id < point.id) {
                 match self.point(id).await {
-                    // The points before it have most of the same packs.
+                    // Skip a damaged point: earlier points list most of the same packs.
                     Err(error) if error.is_damage() => continue,
                     earlier => packs.extend(earlier?.packs),
                 }
@@ -120,7 +121,6 @@ impl Archive<'_> {
         Ok(packs)
     }
 
-    /// Lists the packs.
     pub async fn pack_sizes(&self) -> Result<PackSizes, RemoteError> {
         Ok(PackSizes(self.bucket.list_sizes(&self.directory("packs")).await?.into_iter().collect()))
     }
@@ -147,7 +147,7 @@ impl Archive<'_> {
             .collect())
     }
 
-    /// The index of a pack, or its copy.
+    /// Reads the index of a pack, falling back to the second copy if the first is damaged.
     async fn index(&self, sizes: &PackSizes, pack: PackId) -> Result<PackIndex, RemoteError> {
         let (name, length) = (&self.pack_name(&pack), u64::from(pack.index_bytes));
         let is_sound = |index: &PackIndex| {
@@ -172,7 +172,7 @@ impl Archive<'_> {
         }
     }
 
-    /// What a point has of some partitions.
+    /// Returns the saved logs of the partitions that `is_wanted` selects.
     pub async fn logs(
         &self,
         point: &Point,
@@ -207,8 +207,8 @@ impl Archive<'_> {
         Ok(SavedLogs { logs, lost_packs, sizes })
     }
 
-    /// The batches of some pieces, in the order of their positions, or why each is [damaged](RemoteError::is_damage). Intact
-    /// pieces take one request.
+    /// Returns the batches of each piece, or the error if the piece is [damaged](RemoteError::is_damage).
+    /// `pieces` must be sorted by position. If all are intact, this takes one request.
     pub async fn read(
         &self,
         sizes: &PackSizes,
@@ -258,7 +258,8 @@ impl Archive<'_> {
         verified.collect()
     }
 
-    /// The names of the owner's packs that neither the [horizon](Points::horizon) nor a later point needs; of all without one.
+    /// The names of the owner's packs that neither the [horizon](Points::horizon) nor a later point needs.
+    /// Without a horizon, returns all of the owner's packs.
     pub async fn packs_before(
         &self,
         owner: u64,
@@ -274,7 +275,7 @@ impl Archive<'_> {
         Ok(self.names("packs", files))
     }
 
-    /// The names of the packs and leases of the owners before this one.
+    /// The names of the packs and leases of all owners before `owner`.
     pub async fn leftovers_before(&self, owner: u64) -> Result<Vec<String>, RemoteError> {
         let (mut packs, mut leases) =
             (self.all_packs().await?, self.bucket.list(&self.directory("leases")).await?);

@@ -1,5 +1,5 @@
-//! What tiered storage needs from an object store. Objects are immutable, and a name is reused only to upload the
-//! records of a damaged chunk again:
+//! The object store interface of tiered storage, and the names of objects. Objects are immutable, and a name
+//! is reused only to upload the records of a damaged chunk again:
 //!
 //! ```text
 //! chunks/<family>/<partition>/<generation>/<writer>-<nonce>
@@ -20,41 +20,41 @@ use crate::{Offset, TopicIdPartition, wire_struct};
 /// A request in progress. A write that fails may still take effect.
 pub type Pending<T> = LocalBoxFuture<'static, Result<T, RemoteError>>;
 
-/// Why tiered records cannot be read or written at present.
+/// An error in reading or writing tiered records.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    /// The store refuses or does not respond.
+    /// The object store rejected the request or did not respond.
     #[error("cannot {action} {name} in the bucket: {cause}")]
     Request {
-        /// A verb.
+        /// The operation as a verb, such as "write".
         action: &'static str,
-        /// The object.
+        /// The name of the object.
         name: String,
-        /// What the store or its client says.
+        /// The error message of the object store or its client.
         cause: String,
     },
-    /// The object of this name is not what was written.
+    /// The named object failed validation.
     #[error("{0} in the bucket is corrupt: {1}")]
     Corrupt(String, FormatError),
-    /// The object of this name needs another key.
+    /// The named object is encrypted with an unknown key.
     #[error("{0} in the bucket is encrypted with a key that restore_point_key_file does not have")]
     NoKey(String),
-    /// The object of this name fences the cluster.
+    /// The named object fences this cluster.
     #[error(
         "another cluster was restored from this one or has taken over its objects (see {0} in the bucket); \
          if that was a mistake, run 'brokerctl cluster reclaim'"
     )]
     Superseded(String),
-    /// The object of this name was written by a later state of the cluster than its disks have.
+    /// The named object was written by a later state of the cluster than the one on its disks.
     #[error(
         "the bucket is newer than this cluster's disks (see {0}), so uploads and deletions have stopped; if this is a copy \
          of a running cluster, stop it, otherwise run 'brokerctl cluster reclaim'"
     )]
     Outdated(String),
-    /// The cluster's claim of this name is absent.
+    /// The named object, this cluster's ownership claim, is absent.
     #[error("remote_url is not the bucket that this cluster has used: it lacks {0}")]
     WrongBucket(String),
-    /// The object of this name is needed.
+    /// The named object is required but does not exist.
     #[error("{0} is missing from the bucket")]
     Missing(String),
     /// The manifest has a [placeholder](super::Extent::lost) for these offsets.
@@ -63,13 +63,13 @@ pub enum RemoteError {
     /// This broker has no bucket.
     #[error("remote_url is not set")]
     NoBucket,
-    /// The manifest has yet to arrive.
+    /// The manifest has not been loaded yet.
     #[error("waiting for the catalog of tiered storage")]
     NoManifest,
 }
 
 impl RemoteError {
-    /// Whether it means that stored data is lost. An object of a later release is not.
+    /// Whether the error means that stored data is lost. An object written by a later release does not count.
     pub fn is_damage(&self) -> bool {
         matches!(
             self,
@@ -105,13 +105,13 @@ pub trait Bucket {
     /// The last components of the names under `directory`, each with the size of its object.
     fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>>;
 
-    /// The same without the sizes.
+    /// Like `list_sizes`, without the sizes.
     fn list(&self, directory: &str) -> Pending<Vec<String>> {
         let listed = self.list_sizes(directory);
         Box::pin(async { Ok(listed.await?.into_iter().map(|(file, _)| file).collect()) })
     }
 
-    /// The same for incomplete writes that no lifecycle rule removes.
+    /// Like `list`, for incomplete writes that no lifecycle rule removes.
     fn list_unfinished(&self, _directory: &str) -> Pending<Vec<String>> {
         Box::pin(async { Ok(Vec::new()) })
     }
@@ -119,13 +119,14 @@ pub trait Bucket {
     /// The names of the directories in `directory`. They may be empty.
     fn list_directories(&self, directory: &str) -> Pending<Vec<String>>;
 
-    /// Deletes those of the objects that exist, complete or not.
+    /// Deletes the objects, complete or not. Missing objects are ignored.
     fn delete(&self, names: &[String]) -> Pending<()>;
     /// Reads a whole object. `None` if it is larger than `max_bytes`.
     fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>>;
-    /// Encrypts what holds secrets: metadata and internal topics. `None` without a key.
+    /// Encrypts data that may contain secrets: metadata and internal topics. Returns `None` if no key is
+    /// configured.
     fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes>;
-    /// `None` without the right key.
+    /// Returns `None` if no configured key matches.
     fn decrypt(&self, ciphertext: &[u8]) -> Option<Bytes>;
 }
 
@@ -144,7 +145,7 @@ pub struct ObjectId {
     pub generation: u64,
     /// See [`Manifest::writer`](super::Manifest::writer).
     pub writer: u64,
-    /// Random.
+    /// A random value that makes the name unique.
     pub nonce: u64,
 }
 wire_struct!(ObjectId: generation, writer, nonce);
@@ -164,7 +165,7 @@ pub fn directory_of(id: TopicIdPartition, generation: u64) -> String {
     format!("{}/{generation:016x}", generations_directory(id))
 }
 
-/// Repeats a read while its result is corrupt, because bits also flip in transit.
+/// Retries a read a few times while it reports damage, because bits also flip in transit.
 pub async fn rereading<T, F: Future<Output = Result<T, RemoteError>>>(
     read: impl Fn() -> F,
 ) -> Result<T, RemoteError> {
@@ -179,7 +180,7 @@ pub async fn rereading<T, F: Future<Output = Result<T, RemoteError>>>(
 }
 
 impl ObjectId {
-    /// Its name in the bucket.
+    /// The object's name in the bucket.
     pub fn name(&self, id: TopicIdPartition) -> String {
         format!("{}/{}-{:016x}", directory_of(id, self.generation), self.writer, self.nonce)
     }
@@ -191,7 +192,7 @@ impl ObjectId {
         Self::parse(u64::from_str_radix(components.next()?, 16).ok()?, file)
     }
 
-    /// From an entry of a generation's directory.
+    /// Parses a file name from the directory of `generation`.
     pub fn parse(generation: u64, file: &str) -> Option<Self> {
         let (writer, nonce) = file.split_once('-')?;
         Some(ObjectId {

@@ -1,15 +1,16 @@
-//! Downloaded values within a memory limit. Pure.
+//! A memory-bounded cache of downloaded values. Performs no I/O.
 //!
-//! A value is charged from before its request, and *pinned* until it is read. From then on the least recently used ones make room.
+//! A value is charged before its request starts, and is *pinned* until it is read. Unpinned values are
+//! evicted in LRU order.
 
 use std::collections::BTreeMap;
 use std::task::Poll;
 
 use super::RemoteError;
 
-/// A failure is reported for so many ticks. The next read after that retries.
+/// The number of ticks for which a failure is cached. The next read after that retries.
 const FAILURE_TICKS: u32 = 2;
-/// The reader of a value that stays unread for so long has probably left.
+/// A value that stays unread for this many ticks is unpinned, because its reader has probably left.
 const PINNED_TICKS: u32 = 10;
 
 pub(super) type Loaded<V> = Poll<Result<V, RemoteError>>;
@@ -17,17 +18,17 @@ pub(super) type Loaded<V> = Poll<Result<V, RemoteError>>;
 struct Slot<V> {
     value: Loaded<V>,
     bytes: usize,
-    /// Its key in `unpinned`.
+    /// The slot's key in `unpinned`; `None` while it is pinned.
     last_use: Option<u64>,
-    /// Since it has arrived.
+    /// Ticks since the download completed.
     ticks: u32,
 }
 
 pub(super) struct Cache<K, V> {
     slots: BTreeMap<K, Slot<V>>,
     unpinned: BTreeMap<u64, K>,
-    /// Failures that may be retried, with their age in ticks. Readers get them until a retry succeeds, so that a lasting one does not
-    /// look like a slow bucket.
+    /// Failures that may be retried, with their age in ticks. Readers get the error until a retry succeeds,
+    /// so that a persistent failure does not look like a slow bucket.
     retried: BTreeMap<K, (RemoteError, u32)>,
     uses: u64,
     pub limit: usize,
@@ -61,7 +62,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         self.slots.contains_key(key)
     }
 
-    /// Makes room for a value that is about to be requested. One that exceeds the limit by itself is admitted alone.
+    /// Reserves memory for a value that is about to be requested, evicting unpinned values as needed. A value
+    /// larger than the limit is admitted if nothing else is pinned.
     pub fn reserve(&mut self, key: K, bytes: usize) -> bool {
         if self.pinned > 0 && self.pinned + bytes > self.limit {
             return false;
@@ -78,10 +80,10 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     pub fn arrived(&mut self, key: &K, value: Result<V, RemoteError>) {
         self.retried.remove(key);
-        self.slots.get_mut(key).expect("it is pinned").value = Poll::Ready(value);
+        self.slots.get_mut(key).expect("a pending slot is pinned").value = Poll::Ready(value);
     }
 
-    /// A value that has arrived was read.
+    /// Marks a downloaded value as read, which makes it evictable and the most recently used.
     pub fn unpin(&mut self, key: &K) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         self.uses += 1;
@@ -95,10 +97,11 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     fn remove(&mut self, key: &K) {
         self.unpin(key);
         self.unpinned.remove(&self.uses);
-        self.used -= self.slots.remove(key).expect("it was just seen").bytes;
+        self.used -= self.slots.remove(key).expect("the slot exists").bytes;
     }
 
-    /// While readers wait for memory, nothing that has arrived stays pinned.
+    /// Expires failures and unpins abandoned values. If `is_starved` (readers are waiting for memory), unpins
+    /// all downloaded values.
     pub fn tick(&mut self, is_short: bool) {
         self.retried.values_mut().for_each(|(_, ticks)| *ticks += 1);
         self.retried.retain(|key, (_, ticks)| *ticks < PINNED_TICKS || self.slots.contains_key(key));

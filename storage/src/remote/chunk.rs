@@ -1,7 +1,8 @@
-//! A chunk: an offset range of one partition, as batches in wire format followed by a footer. Pure.
+//! A chunk: an offset range of one partition, as batches in wire format followed by a footer. Performs no
+//! I/O.
 //!
-//! The batches form blocks, the unit of checksums and of caching. A chunk ends below the last stable offset, so each of its
-//! transactions has an outcome, although the marker may lie in a later chunk.
+//! The batches form blocks, the unit of checksums and of caching. A chunk ends below the last stable offset,
+//! so each of its transactions has an outcome, although the marker may lie in a later chunk.
 
 use bytes::Bytes;
 use protocol::records::{BatchError, iter_batches};
@@ -14,7 +15,7 @@ use crate::{LeaderEpoch, Offset, wire_struct};
 /// Limits the size of a footer.
 const ABORTS_MAX: usize = 16_384;
 
-/// Whole batches.
+/// A run of whole batches with one checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Block {
     pub position: u64,
@@ -31,7 +32,7 @@ wire_struct!(Aborted: producer_id, first_offset, marker, last_stable_offset);
 pub(crate) struct Footer {
     pub object: ObjectId,
     pub blocks: Vec<Block>,
-    /// Those that overlap the chunk, in the order of their markers.
+    /// The aborted transactions that overlap the chunk, in the order of their markers.
     pub aborted: Vec<Aborted>,
 }
 wire_struct!(Footer: object, blocks, aborted);
@@ -41,7 +42,7 @@ impl Document for Footer {
 }
 
 impl Footer {
-    /// The blocks from the one with `offset` on.
+    /// Returns the block that contains `offset` and all later blocks.
     pub fn blocks_from(&self, offset: Offset) -> &[Block] {
         &self.blocks[self.blocks.partition_point(|block| block.end <= offset)..]
     }
@@ -58,7 +59,7 @@ pub struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// An empty chunk. A block takes batches until it has `block_bytes`.
+    /// Starts an empty chunk. A block is closed once it reaches `block_bytes`.
     pub fn new(object: ObjectId, start: Offset, block_bytes: u32, created_ms: i64) -> Self {
         let extent = Extent {
             object,
@@ -73,17 +74,17 @@ impl ChunkBuilder {
         ChunkBuilder { extent, block_bytes, blocks: Vec::new(), aborts: 0, last_epoch: LeaderEpoch::UNKNOWN }
     }
 
-    /// What it has so far.
+    /// The extent of the batches added so far.
     pub fn extent(&self) -> &Extent {
         &self.extent
     }
 
-    /// The leader epoch of its last batch.
+    /// The leader epoch of the last batch added.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.last_epoch
     }
 
-    /// Whether it should end here.
+    /// Whether the chunk has reached `chunk_bytes` or the limit on aborted transactions.
     pub fn is_full(&self, chunk_bytes: u64) -> bool {
         self.extent.bytes >= chunk_bytes || self.aborts >= ABORTS_MAX
     }
@@ -103,7 +104,7 @@ impl ChunkBuilder {
                     max_timestamp: -1,
                 });
             }
-            let block = self.blocks.last_mut().expect("there is one now");
+            let block = self.blocks.last_mut().expect("at least one block exists");
             block.bytes += batch.size() as u32;
             block.crc = crc32c::crc32c_append(block.crc, batch.bytes());
             block.end = Offset(batch.next_offset());

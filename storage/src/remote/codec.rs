@@ -3,8 +3,9 @@
 //! ```text
 //! document = magic 4 bytes, version u16 (1), value, CRC-32C of all that u32
 //! ```
-//! Integers are big-endian, a bool is one byte, a list is a u32 count and its elements, and an option is a bool and its value. A struct
-//! is its fields in the order of its [`wire_struct!`](crate::wire_struct), and an enum is a u8 and the variant's fields.
+//! Integers are big-endian, a bool is one byte, a list is a u32 count and its elements, and an option is a
+//! bool and its value. A struct is its fields in the order of its [`wire_struct!`](crate::wire_struct), and
+//! an enum is a u8 and the variant's fields.
 
 use std::collections::VecDeque;
 
@@ -15,16 +16,15 @@ use crate::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 
 const VERSION: u16 = 1;
 
-/// Why bytes are not a [`Document`].
+/// An error in decoding a [`Document`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// They are damaged.
     #[error("checksum mismatch")]
     Checksum,
-    /// A later release has written them.
+    /// The document was written by a later release.
     #[error("format version {0} needs a newer broker")]
     Version(u16),
-    /// They are intact, but something else.
+    /// The checksum is valid, but the content is not the expected document.
     #[error("unexpected content")]
     Content,
 }
@@ -33,16 +33,16 @@ pub enum FormatError {
 pub trait Wire: Sized {
     /// Appends the encoding.
     fn put(&self, out: &mut Vec<u8>);
-    /// Takes a value off the front of `bytes`.
+    /// Decodes a value from the start of `bytes`, and advances past it.
     fn take(bytes: &mut &[u8]) -> Option<Self>;
 }
 
-/// A value that is stored or sent by itself.
+/// A top-level value that is stored or sent with a magic number, a version and a checksum.
 pub trait Document: Wire {
-    /// Tells it from other documents.
+    /// Identifies the document type.
     const MAGIC: [u8; 4];
 
-    /// With magic, version and checksum.
+    /// Encodes the value with its magic number, version and checksum.
     fn to_bytes(&self) -> Bytes {
         let mut out = Self::MAGIC.to_vec();
         VERSION.put(&mut out);
@@ -65,7 +65,7 @@ pub trait Document: Wire {
     }
 }
 
-/// Implements [`Wire`] for a struct, by its fields in this order.
+/// Implements [`Wire`] for a struct by encoding the listed fields in order.
 #[macro_export]
 macro_rules! wire_struct {
     ($name:ty: $($field:tt),+) => {
@@ -81,7 +81,7 @@ macro_rules! wire_struct {
     };
 }
 
-/// Implements [`Wire`] for an enum of unit and tuple variants, by these numbers.
+/// Implements [`Wire`] for an enum of unit and tuple variants, with the given numbers as tags.
 #[macro_export]
 macro_rules! wire_enum {
     ($name:ty: $($number:literal $variant:ident $(($($field:ident),+))?),+) => {

@@ -1,8 +1,8 @@
 //! One shard's reads from the bucket.
 //!
-//! A fetch reads its partitions in turn, so it must not wait for one. A miss starts a download and is `Pending`. The download outlives
-//! the fetch, and wakes the partition's readers. A sequential reader's read-ahead window quadruples whenever it has to wait, so slow
-//! readers take little memory.
+//! A fetch reads its partitions sequentially, so it must not block on any of them. A miss starts a download
+//! and returns `Pending`. The download outlives the fetch, and wakes the partition's readers. A sequential
+//! reader's read-ahead window quadruples whenever it has to wait, so slow readers use little memory.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,26 +24,26 @@ use crate::{Offset, ReadOutcome, TopicIdPartition};
 
 const REQUEST_BYTES_MIN: usize = 1 << 20;
 const WINDOW_BYTES_MAX: usize = 128 << 20;
-/// Requests that fill a window.
+/// The number of requests into which a read-ahead window is split.
 const WINDOW_REQUESTS: usize = 16;
-/// Lookups by timestamp in flight.
+/// The maximum number of timestamp lookups in flight.
 const LOOKUPS_MAX: usize = 8;
-/// Sequential readers that are recognized in one partition.
+/// The maximum number of sequential readers tracked per partition.
 const CURSORS_MAX: usize = 128;
-/// Holds the largest page together with the largest footer.
+/// The minimum size of the index cache: enough for the largest page plus the largest footer.
 const INDEX_BYTES_MIN: usize = 2 << 20;
-/// What a cached value takes besides its content.
+/// The memory overhead of a cache entry.
 const SLOT_BYTES: usize = 256;
 
-/// What downloads need from their shard.
+/// The services that downloads need from their shard.
 pub trait DownloadHost {
-    /// Runs a task, but not before this has returned.
+    /// Spawns a task. It must not be polled before this call returns.
     fn spawn(&self, task: LocalBoxFuture<'static, ()>);
-    /// Counts `bytes`, and waits until the quota allows them.
+    /// Charges `bytes` to the download quota, and waits until the quota allows them.
     fn admit(&self, bytes: usize) -> LocalBoxFuture<'static, ()>;
     /// Wakes the fetches that wait for a partition.
     fn wake(&self, id: TopicIdPartition);
-    /// A download has failed.
+    /// Reports a failed download.
     fn failed(&self, id: TopicIdPartition, error: &RemoteError);
 }
 
@@ -54,11 +54,11 @@ pub(super) enum Index {
     Page(Rc<Page>),
 }
 
-/// See the module.
+/// The downloads of one shard, and their caches.
 pub struct Downloads {
     bucket: Rc<dyn Bucket>,
     host: Box<dyn DownloadHost>,
-    /// By chunk and position.
+    /// Keyed by chunk and block position.
     blocks: RefCell<Cache<(ObjectId, u64), Bytes>>,
     indexes: RefCell<Cache<ObjectId, Index>>,
     /// Partitions whose readers wait for memory.
@@ -68,7 +68,7 @@ pub struct Downloads {
 }
 
 impl Downloads {
-    /// With an empty cache of this size.
+    /// Divides `memory_bytes` between the block cache and the index cache.
     pub fn new(bucket: Rc<dyn Bucket>, host: Box<dyn DownloadHost>, memory_bytes: usize) -> Self {
         let (blocks, indexes) =
             (Cache::new(memory_bytes / 8 * 7), Cache::new(INDEX_BYTES_MIN.max(memory_bytes / 8)));
@@ -82,12 +82,12 @@ impl Downloads {
         }
     }
 
-    /// The memory in use.
+    /// The memory used by both caches.
     pub fn used_bytes(&self) -> usize {
         self.blocks.borrow().used + self.indexes.borrow().used
     }
 
-    /// To be called about once a second.
+    /// Ages the cache entries. Call it about once per second.
     pub fn tick(&self) {
         let is_short = !self.starved.borrow().is_empty();
         self.blocks.borrow_mut().tick(is_short);
@@ -99,7 +99,7 @@ impl Downloads {
         self.starved.take().into_iter().for_each(|id| self.host.wake(id));
     }
 
-    /// The chunks that an extent stands for.
+    /// Expands a page into its chunks. A chunk is returned as is.
     pub async fn chunks(&self, id: TopicIdPartition, extent: &Extent) -> Result<Vec<Extent>, RemoteError> {
         if extent.is_page
             && let Index::Page(page) = self.load_index(id, extent).await?
@@ -136,7 +136,7 @@ impl Downloads {
         index.inspect_err(|error| self.host.failed(id, error))
     }
 
-    /// Reads consecutive blocks. A corrupt one does not fail the others.
+    /// Reads consecutive blocks. A corrupt block does not fail the others.
     pub(crate) async fn load_blocks(
         &self,
         id: TopicIdPartition,
@@ -228,7 +228,7 @@ impl Cursors {
     }
 }
 
-/// Reads one partition without waiting. All offsets are below the manifest's end.
+/// A non-blocking reader of one partition. All offsets must be below the manifest's end.
 pub(crate) struct Reader {
     pub downloads: Rc<Downloads>,
     pub id: TopicIdPartition,
@@ -278,7 +278,8 @@ impl Reader {
         })
     }
 
-    /// Requests about `bytes` of the first `blocks`, as far as they are absent and fit into memory. False if none does.
+    /// Starts to download about `bytes` from the start of `blocks`, stopping at a block that is cached or
+    /// does not fit in memory. Returns false if nothing was requested.
     fn request(&self, object: ObjectId, blocks: &[Block], bytes: usize) -> bool {
         let mut cache = self.downloads.blocks.borrow_mut();
         let end = blocks[0].position + bytes as u64;
@@ -302,7 +303,7 @@ impl Reader {
         true
     }
 
-    /// Whether the batch with `offset` has arrived. If not, it is requested.
+    /// Returns `Ready` once the batch at `offset` has been downloaded, and starts the download if necessary.
     pub fn demand(&self, offset: Offset) -> Loaded<()> {
         let footer = ready!(self.footer(offset))?;
         let blocks = footer.blocks_from(offset);
@@ -313,7 +314,8 @@ impl Reader {
         known().unwrap_or(Poll::Pending).map_ok(drop)
     }
 
-    /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are waiting.
+    /// Requests the first `window` bytes of `offsets`. A quarter of the memory is left to readers that are
+    /// waiting.
     pub fn read_ahead(&self, mut offsets: Range<Offset>, window: usize) {
         let limit = self.downloads.blocks.borrow().limit / 4 * 3;
         let mut left = window.min(limit);
@@ -345,7 +347,8 @@ impl Reader {
         }
     }
 
-    /// The batches within `offsets` that have arrived, from one chunk. Limits as in [`PartitionLog::read`](crate::PartitionLog::read).
+    /// Returns the downloaded batches within `offsets`, from one chunk. The limits are those of
+    /// [`PartitionLog::read`](crate::PartitionLog::read).
     pub fn peek(&self, offsets: Range<Offset>, max_bytes: usize, at_least_one: bool) -> ReadOutcome {
         let mut outcome = ReadOutcome { next_offset: offsets.start, ..ReadOutcome::default() };
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return outcome };
@@ -377,7 +380,7 @@ impl Reader {
         outcome
     }
 
-    /// What [`peek`](Self::peek) has returned is delivered, so its blocks may make room.
+    /// Marks the batches returned by [`peek`](Self::peek) as delivered, so that their blocks can be evicted.
     pub fn consume(&self, offsets: Range<Offset>) {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return };
         for block in footer.blocks_from(offsets.start).iter().take_while(|block| block.end <= offsets.end) {
@@ -386,7 +389,8 @@ impl Reader {
         self.downloads.wake_starved();
     }
 
-    /// The aborted transactions of what was just read. `None` if no footer at hand covers that.
+    /// The aborted transactions in the `offsets` that were just read. `None` if no cached footer covers the
+    /// range.
     pub fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<Aborted>> {
         let Poll::Ready(Ok(footer)) = self.footer(offsets.start) else { return None };
         let mut found = Vec::new();

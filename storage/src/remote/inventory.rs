@@ -1,4 +1,4 @@
-//! Compares a partition's objects with its manifest. It reads the bucket itself, never a cache.
+//! Compares a partition's objects with its manifest. Always reads from the bucket, never from a cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use super::manifest::from;
 use super::{Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_of, rereading};
 use crate::{Offset, TopicIdPartition};
 
-/// 4 MiB with the usual block size.
+/// Blocks per read request: 4 MiB with the usual block size.
 const REQUEST_BLOCKS: usize = 16;
 
 /// Records that a manifest lists, and that cannot be read.
@@ -20,34 +20,31 @@ const REQUEST_BLOCKS: usize = 16;
 pub struct RemoteDamage {
     /// The chunk or page.
     pub extent: Extent,
-    /// All of its offsets, or those of consecutive corrupt blocks.
+    /// The whole range of the extent, or the range of consecutive corrupt blocks.
     pub offsets: Range<Offset>,
-    /// What is wrong.
     pub cause: RemoteError,
 }
 
-/// What a listing shows of a manifest's objects.
+/// The result of comparing a manifest with a bucket listing.
 #[derive(Debug, Default)]
 pub struct Inventory {
-    /// Its chunks, and its pages that cannot be read, in offset order.
+    /// The manifest's chunks and its unreadable pages, in offset order.
     pub chunks: Vec<Extent>,
-    /// Those of them that are absent, have the wrong size, or are unreadable pages.
+    /// The entries of `chunks` that are missing, have the wrong size, or are unreadable pages.
     pub damage: Vec<RemoteDamage>,
-    /// The other objects of its generations, with their sizes.
+    /// The objects in the manifest's generations that it does not list, with their sizes.
     pub unlisted: BTreeMap<ObjectId, u64>,
 }
 
 /// The objects of one partition and its clones.
 #[derive(Clone, Copy)]
 pub struct Objects<'a> {
-    /// Where they are.
     pub bucket: &'a dyn Bucket,
-    /// The partition.
     pub id: TopicIdPartition,
 }
 
 impl Objects<'_> {
-    /// The objects of some generations, with their sizes.
+    /// Lists the objects of `generations`, with their sizes.
     pub async fn list(&self, generations: &[u64]) -> Result<BTreeMap<ObjectId, u64>, RemoteError> {
         let mut stored = BTreeMap::new();
         for generation in BTreeSet::from_iter(generations) {
@@ -127,7 +124,7 @@ impl Objects<'_> {
         }
     }
 
-    /// Verifies a chunk's footer, and its blocks with `offsets`. `visit` gets each intact one of those.
+    /// Verifies a chunk's footer and the blocks that overlap `offsets`. Calls `visit` with each intact block.
     pub async fn verify<E: From<RemoteError>>(
         &self,
         chunk: &Extent,
@@ -180,7 +177,8 @@ impl Objects<'_> {
         read.ok_or_else(|| self.corrupt(chunk, FormatError::Checksum))
     }
 
-    /// Completes a chunk of some batches of `original`, with its aborted transactions.
+    /// Finishes `copy`, which holds a subset of the batches of `original`, with the original's aborted
+    /// transactions.
     pub async fn finish_copy(
         &self,
         original: &Extent,

@@ -1,6 +1,7 @@
-//! Which objects hold which offsets of a partition. Pure.
+//! The manifest, which maps the offsets of a partition to objects. Performs no I/O.
 //!
-//! A manifest lists its newest chunks itself, and older ones through pages in the bucket, so that it stays small.
+//! A manifest lists its newest chunks directly, and older ones through pages in the bucket, so that it stays
+//! small.
 
 use std::ops::Range;
 
@@ -13,11 +14,11 @@ use crate::{LeaderEpoch, LogConfig, Offset, wire_struct};
 pub struct Extent {
     /// The chunk or page.
     pub object: ObjectId,
-    /// Which of the two it is.
     pub is_page: bool,
-    /// The first offset. A chunk's first batch may begin earlier, and a page may list earlier chunks that are deleted.
+    /// The first offset. A chunk's first batch may begin earlier, and a page may list earlier chunks that are
+    /// deleted.
     pub start: Offset,
-    /// The offset after the last.
+    /// The exclusive end offset.
     pub end: Offset,
     /// The size of the batches. A chunk's footer follows them.
     pub bytes: u64,
@@ -25,13 +26,14 @@ pub struct Extent {
     pub index_bytes: u32,
     /// The largest timestamp of a record, or -1.
     pub max_timestamp: i64,
-    /// When it was written: the age of records without timestamps.
+    /// The time of the upload, which determines the age of records without timestamps.
     pub created_ms: i64,
 }
 wire_struct!(Extent: object, is_page, start, end, bytes, index_bytes, max_timestamp, created_ms);
 
 impl Extent {
-    /// A placeholder for records whose chunk is unknown, but may be in this generation. Reading it fails, so consumers stop there.
+    /// A placeholder for records whose chunk is unknown, but may be in this generation. Reading it fails, so
+    /// consumers stop there.
     pub fn lost(generation: u64, offsets: Range<Offset>, now_ms: i64) -> Self {
         Extent {
             object: ObjectId { generation, writer: 0, nonce: offsets.start.0 as u64 },
@@ -45,12 +47,12 @@ impl Extent {
         }
     }
 
-    /// Whether it is a [placeholder](Self::lost).
+    /// Whether the extent is a [placeholder](Self::lost).
     pub fn is_lost(&self) -> bool {
         self.index_bytes == 0
     }
 
-    /// The size of its object.
+    /// The size of the object in the bucket.
     pub fn object_bytes(&self) -> u64 {
         u64::from(self.index_bytes) + if self.is_page { 0 } else { self.bytes }
     }
@@ -64,9 +66,9 @@ impl Extent {
 /// An object that lists consecutive chunks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// Its own id.
+    /// The id of the page itself.
     pub object: ObjectId,
-    /// At least one.
+    /// The listed chunks; never empty.
     pub chunks: Vec<Extent>,
 }
 wire_struct!(Page: object, chunks);
@@ -76,7 +78,7 @@ impl Document for Page {
 }
 
 impl Page {
-    /// Its entry in a manifest, if its encoding has this size.
+    /// Returns the page's manifest entry. `index_bytes` is the size of the encoded page.
     pub fn extent(&self, index_bytes: u32) -> Extent {
         let merged = self.chunks.iter().copied().reduce(|all, next| Extent {
             start: all.start,
@@ -91,17 +93,19 @@ impl Page {
 /// The remote part of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// Random, and new each time that tiering is enabled, and after a clone or restore.
+    /// A random id, renewed whenever tiering is enabled, and after a clone or restore.
     pub generation: u64,
-    /// The generations that it has inherited objects from. It deletes no objects of others.
+    /// The generations from which objects were inherited. The manifest never deletes objects of unrelated
+    /// generations.
     pub ancestors: Vec<u64>,
-    /// See [`LogConfig::tiering_epoch`]. The records of an earlier one count as deleted.
+    /// See [`LogConfig::tiering_epoch`]. Records of an earlier tiering epoch count as deleted.
     pub tiering_epoch: u64,
-    /// The epoch of the leader that opened it last; unknown if none has.
+    /// The epoch of the leader that last opened the manifest; `UNKNOWN` if none has.
     pub leader_epoch: LeaderEpoch,
-    /// Grows each time that it is opened. Only the current writer can change it, and add only its own objects.
+    /// Incremented whenever the manifest is opened. Only the current writer can change the manifest, and it
+    /// can add only its own objects.
     pub writer: u64,
-    /// Grows with each change.
+    /// Incremented on every change.
     pub revision: u64,
     /// The partition's log start offset.
     pub log_start: Offset,
@@ -109,7 +113,7 @@ pub struct Manifest {
     pub end: Offset,
     /// The leader epoch of the record before `end`, unless that was deleted instead of uploaded.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Below it the log is compacted.
+    /// The offset below which the log is compacted.
     pub clean_end: Offset,
     /// Pages, then chunks. From `log_start` on, only compaction and `log repair` leave gaps between them.
     pub extents: Vec<Extent>,
@@ -120,7 +124,7 @@ impl Document for Manifest {
     const MAGIC: [u8; 4] = *b"MANI";
 }
 
-/// The extents from the one with `offset` on.
+/// Returns the extent that contains `offset` and all later extents.
 pub(super) fn from(extents: &[Extent], offset: Offset) -> &[Extent] {
     &extents[extents.partition_point(|extent| extent.end <= offset)..]
 }
@@ -130,7 +134,7 @@ fn epoch_tag(tiering_epoch: u64) -> u64 {
 }
 
 impl Manifest {
-    /// Of a log that starts at `log_start` and has nothing in the bucket.
+    /// Creates the manifest of a log that starts at `log_start` and has nothing in the bucket.
     pub fn new(generation: u64, leader_epoch: LeaderEpoch, log_start: Offset) -> Self {
         Manifest {
             generation,
@@ -147,17 +151,19 @@ impl Manifest {
         }
     }
 
-    /// A random generation that shows its tiering epoch, so that a lost manifest is never rebuilt from the chunks of an earlier one.
+    /// Returns a random generation tagged with its tiering epoch, so that a lost manifest is never rebuilt
+    /// from the chunks of an earlier epoch.
     pub fn new_generation(tiering_epoch: u64, random_bits: u64) -> u64 {
         if tiering_epoch == 0 { random_bits } else { epoch_tag(tiering_epoch) << 32 | random_bits >> 32 }
     }
 
-    /// Whether a generation may be of this tiering epoch.
+    /// Whether `generation` may belong to `tiering_epoch`.
     pub fn is_of_epoch(generation: u64, tiering_epoch: u64) -> bool {
         tiering_epoch == 0 || generation >> 32 == epoch_tag(tiering_epoch)
     }
 
-    /// Whether it has a change that `other` lacks. Revisions do not show that, because a rebuilt manifest reuses them.
+    /// Whether this manifest has a change that `other` lacks. Revisions cannot be compared, because a rebuilt
+    /// manifest reuses them.
     pub fn is_ahead_of(&self, other: &Manifest) -> bool {
         self.end > other.end
             || self.end == other.end && (self.log_start > other.log_start || self.clean_end > other.clean_end)
@@ -175,7 +181,7 @@ impl Manifest {
         }
     }
 
-    /// Lets it list objects of these generations.
+    /// Adds `generations` to the ancestors, so that the manifest may list their objects.
     pub fn inherit(&mut self, generations: impl IntoIterator<Item = u64>) {
         for generation in generations {
             if generation != self.generation && !self.ancestors.contains(&generation) {
@@ -184,7 +190,7 @@ impl Manifest {
         }
     }
 
-    /// Its ancestors, and its own.
+    /// The ancestor generations, followed by the manifest's own.
     pub fn generations(&self) -> Vec<u64> {
         [&self.ancestors[..], &[self.generation]].concat()
     }
@@ -229,7 +235,8 @@ impl Manifest {
         }
     }
 
-    /// Removes the deleted and expired ones of the `oldest` chunks, and returns their objects. `untiered_bytes` count for `retention.bytes`.
+    /// Removes the deleted or expired prefix of the `oldest` chunks, and returns the objects to delete.
+    /// `untiered_bytes` count toward `retention.bytes`.
     pub fn expire(
         &mut self,
         oldest: &[Extent],

@@ -1,4 +1,5 @@
-//! Notes about chunks, kept in the bucket so that they survive restarts and leader changes. A marker's name is all of its content.
+//! Markers for quarantined and damaged chunks, kept in the bucket so that they survive restarts and leader
+//! changes. All data of a marker is in its name.
 
 use uuid::Uuid;
 
@@ -6,28 +7,27 @@ use super::owners::NO_CONTENT;
 use super::{Bucket, ObjectId, RemoteError};
 use crate::{PartitionId, TopicIdPartition};
 
-/// The meaning of a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerKind {
-    /// No manifest lists it.
+    /// No manifest lists the object.
     Quarantine,
-    /// It is missing, or has failed a checksum.
+    /// The object is missing or has failed a checksum.
     Damaged,
 }
 
-/// See the module.
+/// Identifies a marked object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// The partition whose leader or collector has noticed the object.
+    /// The partition whose leader or collector marked the object.
     pub id: TopicIdPartition,
     /// The object, or a [whole generation](ObjectId::whole).
     pub object: ObjectId,
-    /// When it was noticed.
+    /// The time at which the object was marked.
     pub time_ms: i64,
 }
 
 impl ObjectId {
-    /// Stands for all objects of a generation.
+    /// A wildcard for all objects of a generation.
     pub fn whole(generation: u64) -> Self {
         ObjectId { generation, writer: u64::MAX, nonce: 0 }
     }
@@ -44,7 +44,7 @@ impl MarkerKind {
         format!("{}/{}", self.directory(Some(marker.id)), marker.file())
     }
 
-    /// The markers of one partition, or of all.
+    /// Lists the markers of partition `id`, or of all partitions if it is `None`.
     pub async fn list(
         self,
         bucket: &dyn Bucket,
@@ -53,7 +53,6 @@ impl MarkerKind {
         Ok(bucket.list(&self.directory(id)).await?.iter().filter_map(|file| Marker::parse(file)).collect())
     }
 
-    /// Stores a marker.
     pub async fn put(self, bucket: &dyn Bucket, marker: &Marker) -> Result<(), RemoteError> {
         bucket.put(&self.name(marker), NO_CONTENT).await
     }

@@ -6,13 +6,14 @@
 //! | [`codec`] | the encoding that all formats share |
 //! | `manifest` | which objects hold which offsets of a partition |
 //! | `chunk` | an object with batches, and its footer |
-//! | `downloads`, `cache` | reads that never wait, read-ahead, and their memory |
-//! | `point`, `pack`, `archive` | restore points, their records that are in no chunk, and reading both |
+//! | `downloads`, `cache` | non-blocking reads, read-ahead, and the download cache |
+//! | `point`, `pack`, `archive` | restore points, the packs with their untiered records, and access to both |
 //! | `owners` | which cluster may delete |
 //! | `inventory`, `markers` | which objects of a partition are damaged or unlisted |
 //! | `rebuild`, `transactions` | a manifest's entries from chunk footers, and from packs |
 //!
-//! A log stores nothing about its remote part. Its own start is the *local start*, and the catalog (`coord::remote`) has the rest.
+//! A log stores nothing about its remote part. Its own start is the *local start*, and the catalog
+//! (`coord::remote`) has the rest.
 
 mod archive;
 mod bucket;

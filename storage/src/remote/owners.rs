@@ -1,10 +1,12 @@
-//! Which cluster may delete the objects of a backup.
+//! Ownership of a backup, which determines the cluster that may delete its objects.
 //!
-//! The *owner* with the highest claim does. An owner lists the points, then the owners, then deletes. A restore adds an owner, then
-//! checks that its point is still kept. So one of the two notices the other.
+//! Only the *owner* with the highest claim may delete. An owner lists the points, then the owners, then
+//! deletes. A restore adds an owner, then checks that its point is still kept. So at least one of the two
+//! detects the other.
 //!
-//! A copy of a cluster's disks has the same owner. The owner therefore keeps raising a *lease epoch*, first in its metadata and then
-//! in the bucket. A copy finds a higher epoch than its own, and never raises it again.
+//! A copy of a cluster's disks has the same owner. The owner therefore keeps raising a *lease epoch*, first
+//! in its metadata and then in the bucket. A copy finds a higher epoch than its own, and never raises it
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,7 @@ use crate::wire_struct;
 
 const OWNERS: &str = "owners";
 const CLUSTER_INFO_BYTES_MAX: usize = 1 << 20;
-/// The content of objects whose names say everything. Some stores mishandle empty ones.
+/// The placeholder content of objects whose data is all in the name. Some stores mishandle empty objects.
 pub(super) const NO_CONTENT: Bytes = Bytes::from_static(b"1\n");
 
 /// Splits `<hexadecimal>-<hexadecimal>`.
@@ -31,16 +33,16 @@ pub async fn backups(bucket: &dyn Bucket) -> Result<BTreeMap<u64, u64>, RemoteEr
     Ok(claims.into_iter().collect())
 }
 
-/// Describes an owner. Those that only release 0.3.0 has run have none.
+/// A description of an owner. Owners that have only run release 0.3.0 have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterInfo {
-    /// Its `cluster_name`, or its cluster id.
+    /// The `cluster_name`, or the cluster id.
     pub name: String,
-    /// The machine of its active controller at the time.
+    /// The host of the active controller when the description was written.
     pub host: String,
-    /// When it became the owner, or was first described.
+    /// The time at which the cluster became the owner, or was first described.
     pub since_ms: i64,
-    /// Whether it became the owner by a restore, and so shares no generation with a predecessor.
+    /// Whether the cluster became the owner by a restore, and so shares no generation with a predecessor.
     pub is_restored: bool,
 }
 wire_struct!(ClusterInfo: name, host, since_ms, is_restored);
@@ -66,7 +68,7 @@ impl Archive<'_> {
         Ok((highest | u64::from(u32::MAX)).saturating_add(1))
     }
 
-    /// Fences lower owners.
+    /// Writes the claim of `owner`, which fences lower owners.
     pub async fn claim(&self, owner: u64) -> Result<(), RemoteError> {
         self.bucket.put(&self.owner_name(owner), NO_CONTENT).await
     }
@@ -87,12 +89,12 @@ impl Archive<'_> {
         Ok(leases.into_iter().filter(|lease| lease.0 == owner).map(|(_, epoch)| epoch).collect())
     }
 
-    /// Publishes an epoch that the owner's metadata has.
+    /// Publishes a lease epoch that is already recorded in the owner's metadata.
     pub async fn put_lease(&self, owner: u64, epoch: u64) -> Result<(), RemoteError> {
         self.bucket.put(&self.lease_name(owner, epoch), NO_CONTENT).await
     }
 
-    /// Stores a description of `owner` that was made at `now_ms`, and replaces earlier ones.
+    /// Stores a description of `owner` as of `now_ms`, which supersedes earlier ones.
     pub async fn describe(&self, owner: u64, info: &ClusterInfo, now_ms: i64) -> Result<(), RemoteError> {
         let name = format!("{}/{owner:016x}-{now_ms:016x}", self.directory("clusters"));
         self.bucket.put(&name, info.to_bytes()).await

@@ -1,8 +1,10 @@
-//! A pack: one shard's contribution to a restore point, as pieces of many logs followed by an index. Pure.
+//! A pack: one shard's contribution to a restore point, as pieces of many logs followed by an index. Performs
+//! no I/O.
 //!
 //! Since release 0.4.0 a copy of the index follows, which is read if the first is corrupt.
 //!
-//! A log's *base* entry has all its records that are in no chunk, and later entries continue it. An unchanged log has no entry.
+//! A log's *base* entry has all its records that are in no chunk, and later entries continue it. An unchanged
+//! log has no entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,18 +13,17 @@ use super::Manifest;
 use super::codec::Document;
 use crate::{Offset, TopicIdPartition, wire_struct};
 
-/// A pack, and where its index lies.
+/// Identifies a pack and locates its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PackId {
     /// See [`PointId::owner`](super::PointId::owner).
     pub owner: u64,
     /// See [`PointId::sequence`](super::PointId::sequence).
     pub sequence: u64,
-    /// Random.
+    /// A random value that makes the name unique.
     pub nonce: u64,
-    /// The size of its pieces.
+    /// The position of the index, which is also the total size of the pieces.
     pub index_position: u64,
-    /// The size of its index.
     pub index_bytes: u32,
 }
 wire_struct!(PackId: owner, sequence, nonce, index_position, index_bytes);
@@ -33,20 +34,20 @@ impl PackId {
         self.index_position + u64::from(self.index_bytes)
     }
 
-    /// The last component of its name. These sort as the rounds do.
+    /// The last component of the object name. Names sort in the order of the restore point rounds.
     pub fn file(&self) -> String {
         format!("{:016x}-{:016x}-{:016x}", self.owner, self.sequence, self.nonce)
     }
 }
 
-/// Whole batches of one log.
+/// A run of whole batches of one log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Piece {
-    /// In the pack.
+    /// The byte position in the pack.
     pub position: u64,
-    /// As stored.
+    /// The stored size, after any encryption.
     pub bytes: u32,
-    /// CRC-32C of what is stored.
+    /// The CRC-32C of the stored bytes.
     pub crc: u32,
     /// See [`Bucket::encrypt`](super::Bucket::encrypt).
     pub is_encrypted: bool,
@@ -56,7 +57,7 @@ pub struct Piece {
 wire_struct!(Piece: position, bytes, crc, is_encrypted, end);
 
 impl Piece {
-    /// Stands for the pieces of a pack whose index is lost.
+    /// A placeholder for the pieces of a pack whose index is lost.
     fn lost(end: Offset) -> Self {
         Piece { position: 0, bytes: 0, crc: 0, is_encrypted: false, end }
     }
@@ -67,28 +68,27 @@ impl Piece {
     }
 }
 
-/// What has changed in a log.
+/// The changes to one log since its previous entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackEntry {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Whether it replaces all earlier entries.
+    /// Whether this entry replaces all earlier entries.
     pub is_base: bool,
-    /// Of a tiered log, if this is a base or it has changed.
+    /// The manifest of a tiered log. Present in a base entry, and whenever it has changed.
     pub manifest: Option<Manifest>,
     /// The first offset.
     pub start: Offset,
-    /// The cut.
+    /// The exclusive end offset at which the restore point cut the log.
     pub end: Offset,
-    /// The records in between.
+    /// The records in `start..end`.
     pub pieces: Vec<Piece>,
 }
 wire_struct!(PackEntry: id, is_base, manifest, start, end, pieces);
 
-/// The end of a pack.
+/// The index at the end of a pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackIndex {
-    /// That of its [`PackId`].
+    /// The nonce of the pack's [`PackId`].
     pub nonce: u64,
     /// At most one per partition.
     pub entries: Vec<PackEntry>,
@@ -99,16 +99,16 @@ impl Document for PackIndex {
     const MAGIC: [u8; 4] = *b"PACK";
 }
 
-/// A log as a restore point has it.
+/// The state of a log in a restore point.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SavedLog {
-    /// Its chunks, if it is tiered.
+    /// The manifest, if the log is tiered.
     pub manifest: Option<Manifest>,
     /// The first offset that comes from packs.
     pub start: Offset,
-    /// The cut.
+    /// The exclusive end offset at which the restore point cut the log.
     pub end: Offset,
-    /// The records in between. The first piece may begin earlier.
+    /// The records in `start..end`. The first piece may begin earlier.
     pub pieces: Vec<(PackId, Piece)>,
 }
 
@@ -121,8 +121,9 @@ impl SavedLog {
 }
 
 impl PackEntry {
-    /// Entries are applied in the order of their packs. One whose base has expired is ignored, and a later base follows. After a
-    /// `lost` pack, the offsets between two entries become a piece that cannot be read.
+    /// Applies the entry to `logs`. Entries must be applied in pack order. An entry whose base has expired is
+    /// ignored, since a later base follows. After a `lost` pack, the offsets between two entries become an
+    /// unreadable piece.
     pub(super) fn apply(
         self,
         pack: PackId,

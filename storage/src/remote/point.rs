@@ -1,7 +1,7 @@
-//! Restore points, and which of them are kept. Pure.
+//! Restore points and their expiry. Performs no I/O.
 //!
-//! A point's name records which earlier points of its owner have expired. So one listing shows what may be deleted, and a point that a former
-//! controller publishes late does not count.
+//! A point's name records which earlier points of its owner have expired. So one listing shows what may be
+//! deleted, and a point that a former controller publishes late is treated as expired.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,19 @@ use super::PackId;
 use super::codec::Document;
 use crate::{ProducerId, TopicIdPartition, wire_struct};
 
-/// What the name of a restore point says.
+/// The fields encoded in the name of a restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PointId {
-    /// The cluster that wrote it: the number of takeovers before, then 32 random bits.
+    /// The cluster that wrote the point: the number of earlier takeovers in the high 32 bits, and 32 random
+    /// bits.
     pub owner: u64,
-    /// Grows with its offset in that cluster's metadata log.
+    /// Increases with the point's offset in the owner's metadata log.
     pub sequence: u64,
     /// One more than the owner's highest number when its round began.
     pub number: u64,
     /// The sequence of the owner's oldest point that is kept, which is complete; 0 until there is one.
     pub oldest_kept: u64,
-    /// When the logs were cut.
+    /// The time at which the logs were cut.
     pub time_ms: i64,
     /// Whether all logs were cut and saved.
     pub is_complete: bool,
@@ -30,12 +31,13 @@ pub struct PointId {
 wire_struct!(PointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
 
 impl PointId {
-    /// How many restores have led to `owner`, up to the number of ranges that offsets and ids have.
+    /// The number of restores that led to `owner`, capped at the number of available offset and id ranges.
     pub fn restores_of(owner: u64) -> i32 {
         (owner >> 32).min(1 << 10) as i32
     }
 
-    /// How many restores lie between it and `owner`, including that one's. Each takes its own range of ids and epochs.
+    /// The number of restores between this point and `owner`, including the one that created `owner`. Each
+    /// restore uses its own range of ids and epochs.
     pub fn restores_until(&self, owner: u64) -> i32 {
         (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
     }
@@ -45,7 +47,7 @@ impl PointId {
         crate::Offset((i64::from(Self::restores_of(self.owner)) + 1) << 44)
     }
 
-    /// The last component of its name.
+    /// The last component of the object name.
     pub fn file(&self) -> String {
         let PointId { owner, sequence, number, oldest_kept, time_ms, is_complete } = self;
         let kind = if *is_complete { "complete" } else { "partial" };
@@ -70,7 +72,6 @@ impl PointId {
 /// A generation of a partition whose topic was deleted or is no longer tiered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Discarded {
-    /// The partition.
     pub id: TopicIdPartition,
     /// See [`Manifest::generation`](super::Manifest::generation).
     pub generation: u64,
@@ -81,19 +82,21 @@ wire_struct!(Discarded: id, generation);
 /// The state of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
-    /// Its own id.
     pub id: PointId,
-    /// Together they have all logs.
+    /// The packs that together contain all logs.
     pub packs: Vec<PackId>,
-    /// The producers whose open transactions were decided to commit. All others abort.
+    /// The producers whose open transactions were already committing. All other open transactions abort.
     pub committing: Vec<ProducerId>,
-    /// The partitions that make it partial. They keep their cuts of earlier points.
+    /// The partitions that were not saved, which makes the point partial. They keep their end offsets from
+    /// earlier points.
     pub missed: Vec<TopicIdPartition>,
-    /// Untiered partitions whose end is unknown. They are restored empty, beyond any offset that a group may have committed.
+    /// Untiered partitions whose end is unknown. They are restored empty, beyond any offset that a group may
+    /// have committed.
     pub uncut: Vec<TopicIdPartition>,
-    /// What the cluster had yet to delete.
+    /// The generations whose deletion was still pending.
     pub discarded: Vec<Discarded>,
-    /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks those from their files.
+    /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks
+    /// the defaults that come from config files.
     pub topic_defaults: Vec<String>,
     /// The time until the next point.
     pub interval_ms: i64,
@@ -111,14 +114,14 @@ impl Document for Point {
 /// The points of a backup, by owner and oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct Points {
-    /// Their objects may be gone.
+    /// Expired points, whose objects may already be deleted.
     pub expired: Vec<PointId>,
-    /// These can be restored.
+    /// Points that can be restored.
     pub kept: Vec<PointId>,
 }
 
 impl Points {
-    /// From a listing.
+    /// Splits the listed points into expired and kept ones.
     pub fn new(ids: impl IntoIterator<Item = PointId>) -> Self {
         let mut ids: Vec<_> = ids.into_iter().collect();
         ids.sort();
@@ -131,18 +134,20 @@ impl Points {
         Points { expired, kept }
     }
 
-    /// Those of one owner.
+    /// Returns only the points of `owner`.
     pub fn of(&self, owner: u64) -> Points {
         let own = |ids: &[PointId]| ids.iter().copied().filter(|id| id.owner == owner).collect();
         Points { expired: own(&self.expired), kept: own(&self.kept) }
     }
 
-    /// Whether another owner has points. They keep what it needs to reverse the takeover.
+    /// Whether another owner has kept points. These preserve the objects that it needs to reverse the
+    /// takeover.
     pub fn has_predecessor(&self, owner: u64) -> bool {
         self.kept.iter().any(|id| id.owner != owner)
     }
 
-    /// An earlier owner that went on writing points after `owner` took over at `since_ms`, as after a drill on a copy of the bucket.
+    /// An earlier owner that continued to write points after `owner` took over at `since_ms`, as after a
+    /// drill on a copy of the bucket.
     pub fn rival_of(&self, owner: u64, since_ms: i64) -> Option<u64> {
         let since_ms = self.of(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
         self.kept.iter().rfind(|id| id.owner < owner && id.time_ms > since_ms).map(|id| id.owner)

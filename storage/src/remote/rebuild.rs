@@ -12,14 +12,15 @@ use super::downloads::decode_index;
 use super::{Extent, ObjectId, Objects, RemoteError, rereading};
 use crate::{LeaderEpoch, Offset};
 
-/// A footer is searched in these many last bytes of its object. Most are in the first.
+/// The lengths of the object tails that are searched for a footer, in order. The first suffices for most
+/// chunks.
 const FOOTER_SEARCH_BYTES: [u64; 2] = [64 << 10, 16 << 20];
 const REQUESTS_AT_ONCE: usize = 4;
 
-/// A chunk as it describes itself.
+/// A chunk as described by its own footer and batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundChunk {
-    /// It starts with its first batch.
+    /// Starts at the base offset of the first batch, unless the chunk is clipped.
     pub extent: Extent,
     /// The leader epoch of its last batch.
     pub last_epoch: LeaderEpoch,
@@ -28,7 +29,7 @@ pub struct FoundChunk {
 }
 
 impl FoundChunk {
-    /// A whole chunk.
+    /// Creates an unclipped chunk.
     pub fn new(extent: Extent, last_epoch: LeaderEpoch) -> Self {
         FoundChunk { extent, last_epoch, is_clipped: false }
     }
@@ -39,12 +40,12 @@ impl FoundChunk {
     }
 }
 
-/// What some objects turn out to be, apart from pages.
+/// The result of identifying unlisted objects. Pages are omitted.
 #[derive(Debug, Default)]
 pub struct Identified {
-    /// Those with an intact footer, first and last block.
+    /// The chunks whose footer, first block and last block are intact.
     pub chunks: Vec<FoundChunk>,
-    /// Whether there are others, which may have any offsets.
+    /// Whether any object was unreadable. Such an object may hold any offsets.
     pub has_unreadable: bool,
 }
 
@@ -107,8 +108,8 @@ impl Objects<'_> {
     }
 }
 
-/// A footer has no length after it, but begins with its object's id. Records cannot forge one: it must end the object, and list
-/// blocks that end where it begins.
+/// Searches `tail` for the footer. A footer has no trailing length, but begins with its object's id. Records
+/// cannot forge one: it must end the object, and list blocks that end where it begins.
 pub(super) fn find_footer(
     tail: &[u8],
     object: ObjectId,
@@ -134,8 +135,9 @@ pub(super) fn find_footer(
     Ok(Some((footer, extent)))
 }
 
-/// Consecutive entries for `offsets`: chunks, and [placeholders](Extent::lost) of `generation` where there is none. The last chunk may
-/// end later. Of overlapping chunks the latest writer's counts, because an earlier writer's upload may never have been committed.
+/// Returns consecutive entries for `offsets`: chunks, and [placeholders](Extent::lost) of `generation` for
+/// the gaps. The last chunk may end later. Among overlapping chunks the latest writer wins, because an
+/// earlier writer's upload may never have been committed.
 pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_ms: i64) -> Vec<FoundChunk> {
     let mut waiting: Vec<_> = found.iter().collect();
     waiting.sort_by_key(|chunk| std::cmp::Reverse(chunk.extent.start));

@@ -1,4 +1,4 @@
-//! Formats, retention and the cache. The simulator tests reads.
+//! Tests of the formats, retention and cache of tiered storage. The simulator tests reads.
 
 use proptest::prelude::*;
 

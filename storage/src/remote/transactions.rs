@@ -1,4 +1,4 @@
-//! The transactions of batches that become a chunk without passing through a log. Pure.
+//! Transaction tracking for batches that become a chunk without passing through a log. Performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,13 @@ use crate::{Offset, ProducerId};
 /// A transaction without a marker so far.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenTransaction {
-    /// Its producer.
     pub producer_id: ProducerId,
-    /// The epoch of that producer.
     pub producer_epoch: i16,
-    /// Its first offset among the batches that were seen.
+    /// The first offset of the transaction among the observed batches.
     pub first_offset: Offset,
 }
 
-/// See the module.
+/// Tracks open and aborted transactions across a sequence of batches.
 #[derive(Debug, Default)]
 pub struct Transactions {
     open: BTreeMap<ProducerId, OpenTransaction>,
@@ -28,7 +26,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Takes the next batch.
+    /// Updates the state with the next batch.
     pub fn observe(&mut self, batch: &BatchView<'_>) {
         let (producer_id, offset) = (ProducerId(batch.producer_id()), Offset(batch.base_offset()));
         match EndTxnMarker::read(batch) {
@@ -53,12 +51,13 @@ impl Transactions {
         self.aborted.push(Aborted { producer_id, first_offset, marker, last_stable_offset });
     }
 
-    /// By producer id.
+    /// The open transactions, sorted by producer id.
     pub fn open(&self) -> Vec<OpenTransaction> {
         self.open.values().copied().collect()
     }
 
-    /// Completes a chunk of the batches since the last call. The markers of open transactions are lost, so they count as aborted.
+    /// Completes a chunk of the batches since the last call. The markers of open transactions are lost, so
+    /// they count as aborted.
     pub fn finish(&mut self, chunk: ChunkBuilder) -> (Extent, Bytes) {
         self.open().iter().for_each(|open| self.abort(open.producer_id, chunk.extent().end));
         chunk.finish(std::mem::take(&mut self.aborted))

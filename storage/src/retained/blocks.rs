@@ -1,7 +1,9 @@
-//! Blocks of retained files that the readers of different partitions share. Decides without I/O.
+//! A cache of blocks of retained files, shared by the readers of different partitions. Performs no I/O
+//! itself.
 //!
-//! A partition's batches are scattered over a file, and reading them one by one exhausts a volume's IOPS long before its bandwidth. If many
-//! partitions are being read near one file, as in a catch-up read of a topic, it is read in whole blocks instead, once for all of them.
+//! A partition's batches are scattered over a file, and reading them one by one exhausts a volume's IOPS long
+//! before its bandwidth. If many partitions are being read near one file, as in a catch-up read of a topic,
+//! it is read in whole blocks instead, once for all of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,12 +18,12 @@ use crate::types::TopicIdPartition;
 pub(super) const BLOCK_BYTES: u64 = 256 << 10;
 /// Blocks are read if one in this many of a file's partitions has a reader nearby.
 const PARTITIONS_PER_READER_MAX: usize = 4;
-/// Readers and blocks are forgotten after this time without a read.
+/// Readers and blocks expire after this time without a read.
 const IDLE_MS: i64 = 5_000;
 
 /// A file, and the number of a block in it.
 pub(super) type BlockKey = ((FileNumber, FileKind), u64);
-/// It is polled by the readers that wait for it, and is empty after an error.
+/// A shared block read, polled by the readers that await it. Yields empty bytes on error.
 pub(super) type BlockRead = Shared<LocalBoxFuture<'static, Bytes>>;
 
 pub(super) struct BlockCache {
@@ -48,17 +50,18 @@ impl BlockCache {
         !self.readers.is_empty()
     }
 
-    /// Whether all of a file stays in memory while its spans are copied.
+    /// Whether the whole file stays cached while its spans are copied.
     pub fn can_hold(&self, file: &FileUse) -> bool {
         self.capacity_bytes >= BLOCK_BYTES.max(2 * file.initial_bytes)
     }
 
-    /// The largest read of `span`'s partition whose blocks stay in memory until the other partitions have been read too.
+    /// The largest read of `span`'s partition whose blocks stay in memory until the other partitions have
+    /// been read too.
     pub fn read_bytes_max(&self, span: &Span, file: &FileUse) -> u64 {
         self.capacity_bytes / 2 * u64::from(span.bytes) / file.initial_bytes
     }
 
-    /// Notes a read of `bytes` of a partition. Returns whether it should use blocks.
+    /// Records a read of `bytes` from a partition. Returns whether it should use blocks.
     pub fn note_read(
         &mut self,
         id: TopicIdPartition,

@@ -23,11 +23,11 @@ use crate::store::disk_gates::DiskGates;
 use crate::types::TopicIdPartition;
 use crate::wake::Notify;
 
-/// Indexes that a start reads concurrently.
+/// The number of indexes that are read concurrently at startup.
 const INDEXES_AT_ONCE: usize = 16;
-/// The first read of an index. It covers about 370 spans.
+/// The size of the first read of an index, which covers about 370 spans.
 const INDEX_HEAD_BYTES: usize = 16 << 10;
-/// Data and index files that stay open.
+/// The maximum number of data and index files that stay open.
 const OPEN_FILES_MAX: usize = 16;
 /// The log of tombstones is rewritten when it has this many obsolete records.
 const OBSOLETE_TOMBSTONES_MAX: u64 = 1024;
@@ -37,19 +37,21 @@ type OpenFile<D> = ((FileNumber, FileKind), Rc<<D as Disk>::File>);
 pub(crate) struct Retained<D: Disk> {
     pub(super) disk: D,
     shard_dir: PathBuf,
-    /// That of the data files and the tombstones.
+    /// The directory of the data files and the tombstones.
     directory: PathBuf,
     pub gates: Rc<DiskGates>,
     pub(super) now_ms: Cell<MonotonicMs>,
     table: RefCell<SpanTable>,
     /// The highest number that a file or a tombstone has used.
     last_file: Cell<FileNumber>,
-    /// Those of files that still exist. The last `unsynced` are not durable.
+    /// The tombstones of files that still exist. The last `unsynced` entries are not durable yet.
     tombstones: RefCell<Vec<Tombstone>>,
     unsynced: Cell<usize>,
-    /// The open log of tombstones and its number of records. `None` before the first write, and after a failed one.
+    /// The two open copies of the tombstone log, and the record count. `None` before the first write, and
+    /// after a failed one.
     log: Mutex<Option<([RecordLog<D>; 2], u64)>>,
-    /// Files whose spans are unknown. They count as unused, so the start has to [keep](Self::keep) them.
+    /// Files whose spans are unknown. They count as unused, so recovery must [preserve](Self::link_into)
+    /// them.
     damaged: RefCell<Vec<FileNumber>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
@@ -63,7 +65,7 @@ pub(crate) struct Retained<D: Disk> {
 }
 
 impl<D: Disk> Retained<D> {
-    /// Loads the spans of the shard in `shard_dir`, and changes nothing on disk.
+    /// Loads the spans of the shard in `shard_dir` without modifying anything on disk.
     pub async fn load(
         disk: D,
         shard_dir: &Path,
@@ -133,7 +135,7 @@ impl<D: Disk> Retained<D> {
         Ok(())
     }
 
-    /// The indexes without a usable data file. Either it is lost, or it was never added.
+    /// The indexes without a usable data file, which was either lost or never added.
     pub async fn orphaned_indexes(&self) -> DiskResult<Vec<FileNumber>> {
         let (names, indexes) = (self.names(FileKind::Data).await?, self.names(FileKind::Index).await?);
         let has_data = |file| {
@@ -157,7 +159,7 @@ impl<D: Disk> Retained<D> {
         Ok(suspects)
     }
 
-    /// Call it when a checkpoint has the damage among the [suspects](Self::suspects).
+    /// Call this once a checkpoint records the damage found among the [suspects](Self::suspects).
     pub async fn remove_orphaned_indexes(&self) -> DiskResult<()> {
         for file in self.orphaned_indexes().await? {
             self.remove_index(file).await?;
@@ -165,7 +167,8 @@ impl<D: Disk> Retained<D> {
         Ok(())
     }
 
-    /// A repair moves batches within their segments, so the spans of a file that is put back would cover other batches.
+    /// Durably marks a file as lost, so that it is ignored if it reappears. A repair moves batches within
+    /// their segments, so the file's spans would then cover other batches.
     pub async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
         self.write_marker(&(FileKind::Index.name(file) + LOST_ENDING)).await
     }
@@ -205,7 +208,7 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Those of both copies. `None` if neither is readable.
+    /// Returns the union of both copies of the tombstone log, or `None` if neither is readable.
     async fn read_tombstones(&self) -> Result<Option<Vec<Tombstone>>, StorageError> {
         let mut found: Option<BTreeSet<Bytes>> = None;
         for name in TOMBSTONE_FILES {
@@ -238,10 +241,11 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Marks damaged files as lost, and removes what a crash has left of files that were being added or deleted.
-    /// Names that were loaded are durable afterward.
+    /// Marks damaged files as lost, and removes the remains of files whose creation or deletion a crash
+    /// interrupted. The directory entries that were loaded are durable afterward.
     pub async fn tidy(&self) -> Result<(), StorageError> {
-        // Before there are new tombstones, and before a restored index could bring back spans that have ended since.
+        // This must precede any new tombstone. It also keeps a restored index from reviving spans that have
+        // ended since.
         for file in self.damaged_files() {
             self.mark_lost(file).await?;
         }
@@ -280,14 +284,14 @@ impl<D: Disk> Retained<D> {
         self.table.borrow()
     }
 
-    /// To be called about every second.
+    /// Advances the clock and expires cached blocks. Call it about once per second.
     pub fn tick(&self, now_ms: MonotonicMs) {
         self.now_ms.set(now_ms);
         self.blocks.borrow_mut().expire(now_ms);
         self.changed.notify_all();
     }
 
-    /// Frees the blocks and closes the files that reads have left.
+    /// Drops the cached blocks and closes the cached files.
     pub fn release_caches(&self) {
         self.blocks.borrow_mut().clear();
         self.open_files.borrow_mut().clear();
@@ -298,7 +302,8 @@ impl<D: Disk> Retained<D> {
         self.blocks.borrow().has_readers()
     }
 
-    /// Writes the index of a new file and links the journal file. [`commit`](Self::commit) must follow; after an error nothing has changed.
+    /// Writes the index of a new file and links the journal file. [`commit`](Self::commit) must follow; after
+    /// an error nothing has changed.
     pub async fn prepare(
         &self,
         journal_file: &FullFile,
@@ -333,7 +338,7 @@ impl<D: Disk> Retained<D> {
         Ok(())
     }
 
-    /// Ends the spans of a log within `places`, whose bytes are no longer part of it.
+    /// Ends the spans of a log within `positions`, whose bytes are no longer part of the log.
     pub fn discard(&self, id: TopicIdPartition, places: Range<Place>) {
         let last = self.table().spans(id, places.clone()).next_back();
         if let Some(last) = last {
@@ -343,7 +348,7 @@ impl<D: Disk> Retained<D> {
 
     /// Ends spans of a log that have been copied and synced.
     pub fn drained_spans(&self, id: TopicIdPartition, spans: &[Span]) {
-        // No tombstone may cover a file in between: it may be lost, and be put back later.
+        // No tombstone may cover a file between two runs: that file may be lost, and be restored later.
         for run in spans.chunk_by(|a, b| a.file + 1 == b.file) {
             let files = run[0].file..=run[run.len() - 1].file;
             self.end(Tombstone { files, partition: Some(id), places: Place::MIN..Place::MAX });
@@ -363,13 +368,13 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Makes it durable that spans have ended. This must precede the creation of a segment file, and any write that changes what a segment
-    /// once held. Deletions do not need it, so they work on a full disk.
+    /// Makes the pending tombstones durable. This must precede the creation of a segment file, and any write
+    /// that changes a segment's former contents. Deletions do not need it, so they work on a full disk.
     pub async fn sync_tombstones(&self) -> Result<(), StorageError> {
         if self.unsynced.get() > 0 { Box::pin(self.write_tombstones()).await } else { Ok(()) }
     }
 
-    /// The same, but a full disk is no error.
+    /// Like `sync_tombstones`, but ignores a full disk.
     pub async fn try_sync_tombstones(&self) -> Result<(), StorageError> {
         match self.sync_tombstones().await {
             Err(error) if error.is_out_of_space() => Ok(()),
@@ -377,7 +382,8 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Opens the log if necessary. It has space in reserve, so a truncation works on a full disk.
+    /// Writes the unsynced tombstones, rewriting the log if it is not open. The log has preallocated space,
+    /// so a truncation works on a full disk.
     async fn write_tombstones(&self) -> Result<(), StorageError> {
         let mut slot = self.log.lock().await;
         let (count, total) = (self.unsynced.get(), self.tombstones.borrow().len());
@@ -387,7 +393,7 @@ impl<D: Disk> Retained<D> {
         let encode = |from: usize| {
             self.tombstones.borrow()[from..total].iter().map(Tombstone::encode).collect::<Vec<_>>()
         };
-        // Taken out, so that a write that fails or is cancelled is followed by a rewrite.
+        // The logs are taken out of the slot, so that a failed or cancelled write is followed by a rewrite.
         *slot = Some(match slot.take() {
             Some((mut logs, records)) => {
                 for log in &mut logs {
@@ -413,14 +419,16 @@ impl<D: Disk> Retained<D> {
 
     /// Deletes an [unused](Self::unused_file) file. Unless `is_urgent`, its space is freed gradually.
     pub async fn delete(&self, file: FileNumber, is_urgent: bool) -> DiskResult<()> {
-        // The journal may still have the file, and reuses it when it has no other name. So the name goes only after it has become meaningless.
+        // The journal may still have a link to the file, and reuses the file once that is the only link. So
+        // rename it durably before unlinking it.
         let deleted = self.directory.join(FileKind::Data.name(file) + DELETED_ENDING);
         or_gone(self.disk.rename(&self.path(file, FileKind::Data), &deleted).await)?;
         self.disk.sync_dir(&self.directory).await?;
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
         self.blocks.borrow_mut().remove_file(file);
-        // First, because an index by itself suggests a lost file. That of a damaged file stays for that reason.
+        // Remove the index first, because an index without a data file indicates a lost file. For the same
+        // reason, the index of a damaged file stays.
         if !self.damaged.borrow().contains(&file) {
             self.remove_index(file).await?;
         }
@@ -442,7 +450,7 @@ impl<D: Disk> Retained<D> {
         Ok(())
     }
 
-    /// Gives a file and its index second names in `directory`, durably, so that they outlive their spans.
+    /// Durably hard-links a file and its index into `directory`, so that they outlive their spans.
     pub async fn keep(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
         self.disk.create_dir_all(directory).await?;
         for kind in [FileKind::Index, FileKind::Data] {
@@ -454,7 +462,8 @@ impl<D: Disk> Retained<D> {
         self.disk.sync_dir(directory).await
     }
 
-    /// Lists a partition's spans in its directory, so that tools find them in the files that are [kept](Self::keep).
+    /// Lists a partition's spans in its directory, so that tools find them in the
+    /// [preserved](Self::link_into) files.
     pub async fn list_kept_spans(&self, id: TopicIdPartition, directory: &Path) -> Result<(), StorageError> {
         let line = |span| format!("{}{}\n", format::kept_span_prefix(&self.name(), &span), span.bytes);
         let lines: String = self.table().spans(id, Place::MIN..Place::MAX).map(line).collect();
@@ -467,7 +476,7 @@ impl<D: Disk> Retained<D> {
         }
     }
 
-    /// Identifies the shard and its generation among the files that are [kept](Self::keep).
+    /// Identifies the shard and its generation among the [preserved](Self::link_into) files.
     pub fn name(&self) -> String {
         format::owner_name(&self.shard_dir)
     }
@@ -481,7 +490,7 @@ impl<D: Disk> Retained<D> {
                 take().map_or(opened, |(_, concurrent)| concurrent)
             }
         };
-        // An open file would keep its space.
+        // Do not cache a deleted file: an open descriptor would keep its space allocated.
         if self.table().files().contains_key(&file) {
             let mut open_files = self.open_files.borrow_mut();
             if open_files.len() == OPEN_FILES_MAX {

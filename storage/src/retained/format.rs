@@ -1,9 +1,11 @@
-//! A shard's retained files, since format version 3. All integers are little-endian, and all checksums CRC-32C.
+//! A shard's retained files, since format version 3. All integers are little-endian, and all checksums
+//! CRC-32C.
 //!
-//! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it and deleted
-//! after it. They have separate directories, so that the loss of either is noticed. An empty
-//! `spans/<number>.index.lost` says that the segments have gone on without the file, so its spans must not be loaded. An empty
-//! `spans/unverified` says that segments may have holes which no index describes, until a scrub has read them all.
+//! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it
+//! and deleted after it. They have separate directories, so that the loss of either is detected. An empty
+//! `spans/<number>.index.lost` means that the segments have been used without the file, so its spans must not
+//! be loaded. An empty `spans/unverified` means that segments may have holes which no index describes, until
+//! a scrub has read them all.
 //!
 //! ```text
 //! header
@@ -25,7 +27,8 @@
 //!   4   4  length
 //! ```
 //!
-//! `retained/tombstones` and `tombstones.copy` are [record logs](crate::record_log) that exist before any data file. Each record ends the spans that match it:
+//! `retained/tombstones` and `tombstones.copy` are [record logs](crate::record_log) that exist before any
+//! data file. Each record ends the spans that match it:
 //!
 //! ```text
 //!   0   8  first file
@@ -80,7 +83,7 @@ impl FileKind {
         format!("{file:020}.{}", if self == FileKind::Data { "data" } else { "index" })
     }
 
-    /// The number in a name of this kind.
+    /// Parses the file number from a name of this kind.
     pub fn parse(self, name: &str) -> Option<FileNumber> {
         name.split_once('.')?.0.parse().ok().filter(|file| self.name(*file) == name)
     }
@@ -154,7 +157,7 @@ struct RawSpan {
     extents_checksum: U32,
 }
 
-/// Where one batch is in a data file.
+/// The location of one batch in a data file.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(crate) struct Extent {
@@ -172,7 +175,7 @@ impl Extent {
     }
 }
 
-/// Where the extents of a span are in the index.
+/// The location of a span's extents in the index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ExtentList {
     position: u32,
@@ -200,7 +203,8 @@ pub(crate) struct NewSpan {
     pub extents: Vec<Extent>,
 }
 
-/// Identifies a shard and its generation. Only that shard accepts its indexes, because no other has their tombstones.
+/// Identifies a shard and its generation. Only that shard accepts its indexes, because no other has their
+/// tombstones.
 pub(super) fn owner_name(shard_dir: &Path) -> String {
     let from_end = |index| shard_dir.iter().nth_back(index).unwrap_or_default().display();
     format!("{DIRECTORY}.{}.{}", from_end(1), from_end(0))
@@ -237,7 +241,7 @@ pub(super) fn encode_index(owner: &str, spans: &[NewSpan]) -> Vec<u8> {
     index
 }
 
-/// How much of an index [`parse_index`] needs. `None` if its header is damaged.
+/// The length of the index prefix that [`parse_index`] needs. `None` if the header is damaged.
 pub(super) fn spans_end(index: &[u8]) -> Option<usize> {
     let (header, _) = RawHeader::parse(index)?;
     Some(size_of::<RawHeader>() + header.span_count.get() as usize * size_of::<RawSpan>())
@@ -267,11 +271,11 @@ pub(super) fn parse_index(
     raw.iter().map(parse).collect()
 }
 
-/// Ends spans, or the part of one from `places.start` on.
+/// Ends all matching spans. A span that begins before `positions.start` is truncated there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tombstone {
     pub files: RangeInclusive<FileNumber>,
-    /// `None` for all.
+    /// `None` matches all partitions.
     pub partition: Option<TopicIdPartition>,
     pub places: Range<Place>,
 }

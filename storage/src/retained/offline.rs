@@ -1,4 +1,5 @@
-//! Reads a segment through its spans with blocking I/O, for tools that run beside the broker or without it.
+//! Reads a segment through its spans with blocking I/O, for tools that run whether or not the broker is
+//! running.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -16,7 +17,7 @@ use crate::record_log::decode_file;
 use crate::store::strays::STRAYS;
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
-/// Where retained files are.
+/// A location of retained files.
 #[derive(Debug, Clone)]
 enum Source {
     /// A shard's directory.
@@ -57,12 +58,13 @@ pub struct SegmentFile {
 }
 
 impl SegmentFile {
-    /// Opens a segment. One that is not in a data directory's `topics/` or `strays/` has no spans.
+    /// Opens a segment. A segment outside a data directory's `topics/` and `strays/` has no spans.
     ///
     /// # Errors
     /// The segment, or an index of a retained file, cannot be read.
     pub fn open(path: &Path) -> io::Result<Self> {
-        // First, because a span that a running broker drains meanwhile ends only after it has been copied.
+        // Load the spans before opening the file: a span that a running broker drains concurrently ends only
+        // after it has been copied.
         let mut spans = Vec::new();
         if let Some((sources, id, segment)) = identify(&path.canonicalize()?) {
             let kept = fs::read_to_string(path.with_file_name(KEPT_SPANS_FILE)).unwrap_or_default();
@@ -99,7 +101,8 @@ impl SegmentFile {
             }
             io::Result::Ok(())
         };
-        // A running broker may have drained it. Otherwise the segment has a hole, which the caller reports as corruption.
+        // A running broker may have drained the span. Otherwise the segment has a hole, which the caller
+        // reports as corruption.
         if from_retained(&mut bytes).is_err() {
             bytes.fill(0);
             let _ = self.file.read_exact_at(&mut bytes, span.range().start);
@@ -145,14 +148,16 @@ impl Seek for SegmentFile {
     }
 }
 
-/// What `kept`, the content of [`KEPT_SPANS_FILE`], has of a span. The rest was drained or truncated.
+/// Returns the part of `span` that is listed in `kept`, the content of [`KEPT_SPANS_FILE`]. The rest was
+/// drained or truncated.
 fn kept_part(kept: &str, source: &Source, span: Span) -> Option<Span> {
     let prefix = format::kept_span_prefix(&source.owner(), &span);
     let bytes = kept.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())?;
     Some(Span { bytes: span.bytes.min(bytes), ..span })
 }
 
-/// The sources, the partition and the base offset of `TOPIC-PARTITION/OFFSET.log` in `topics/` or `strays/NUMBER/`.
+/// The sources, the partition and the base offset of `TOPIC-PARTITION/OFFSET.log` in `topics/` or
+/// `strays/NUMBER/`.
 fn identify(path: &Path) -> Option<(Vec<Source>, TopicIdPartition, Offset)> {
     let (segment, _) = parse_file_name(path.file_name()?.to_str()?).filter(|(_, suffix)| *suffix == "log")?;
     let (directory, parent, root) = (path.parent()?, path.ancestors().nth(2)?, path.ancestors().nth(3)?);
@@ -172,7 +177,7 @@ fn identify(path: &Path) -> Option<(Vec<Source>, TopicIdPartition, Offset)> {
     Some((sources, TopicIdPartition::new(topic_id, PartitionId(partition)), segment))
 }
 
-/// Sorted; none if the directory cannot be listed.
+/// The sorted entries of a directory; empty if it cannot be listed.
 fn children(directory: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> =
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
@@ -185,7 +190,7 @@ fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
     file.read_exact_at(&mut bytes, range.start).map(|()| bytes)
 }
 
-/// The spans of one partition.
+/// Loads the spans of one partition.
 fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
     let directory = &source.directory(FileKind::Data);
     let (mut table, now_ms) = (SpanTable::default(), MonotonicMs::default());

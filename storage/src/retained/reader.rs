@@ -1,7 +1,7 @@
 //! Reads a segment through its spans.
 //!
-//! What a retained file has lost is read from the segment, which may have it from an interrupted drain. Otherwise the batch's checksum fails,
-//! and the segment is repaired like any other.
+//! Bytes that a retained file has lost are read from the segment, which may have them from an interrupted
+//! drain. Otherwise the batch's checksum fails, and the segment is repaired like any other.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -25,9 +25,9 @@ const READS_AT_ONCE: usize = 16;
 /// How the extents of a span are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Nothing else of the file is needed.
+    /// Read only the extents, because nothing else in the file is needed.
     Extents,
-    /// In [blocks](super::blocks), which are kept for other partitions.
+    /// Read whole [blocks](super::blocks), and cache them for other partitions.
     Blocks,
 }
 
@@ -51,12 +51,12 @@ impl<D: Disk> SegmentReader<D> {
         Self { file, retained, id, segment, is_background: false }
     }
 
-    /// For readers such as the scrub, which must not postpone the drain.
+    /// Marks the reader as a background reader, such as the scrub, which must not postpone the drain.
     pub fn in_background(self) -> Self {
         Self { is_background: true, ..self }
     }
 
-    /// The I/O limits of its shard, which callers apply.
+    /// The shard's I/O limits, which the caller must apply.
     pub fn gates(&self) -> &DiskGates {
         &self.retained.gates
     }
@@ -92,7 +92,7 @@ impl<D: Disk> SegmentReader<D> {
         Place::new(self.segment, range.start)..Place::new(self.segment, range.end)
     }
 
-    /// `None` if a file was deleted meanwhile: what was read of it may be anything.
+    /// Returns `None` if a retained file was deleted during the read, in which case the bytes may be garbage.
     async fn read_with_spans(&self, range: Range<u64>) -> DiskResult<Option<Bytes>> {
         let (start, end) = (range.start, range.end.min(self.len().await?).max(range.start));
         let spans: Vec<_> = self.retained.table().spans(self.id, self.places(&(start..end))).collect();
@@ -126,10 +126,10 @@ impl<D: Disk> SegmentReader<D> {
     }
 }
 
-/// A range of a file, and where its bytes go.
+/// A range of a file, and the position of its bytes in the target buffer.
 type Part = (Range<u64>, usize);
 
-/// The parts of `extents` that hold `wanted`, which counts from the start of the first.
+/// The parts of `extents` that hold `wanted`, which is relative to the start of the first extent.
 pub(super) fn parts_of(extents: &[Extent], wanted: Range<u64>) -> Vec<Part> {
     let mut end = 0;
     let part = |extent: &Extent| {
@@ -143,7 +143,7 @@ pub(super) fn parts_of(extents: &[Extent], wanted: Range<u64>) -> Vec<Part> {
 }
 
 impl<D: Disk> Retained<D> {
-    /// How to read a file all of whose spans will be copied.
+    /// Chooses the access mode for a file whose spans will all be copied.
     pub fn access_for_copying(&self, file: FileNumber) -> Access {
         let table = self.table();
         let is_shared = table.files().get(&file).is_some_and(|file| {
@@ -152,8 +152,8 @@ impl<D: Disk> Retained<D> {
         if is_shared { Access::Blocks } else { Access::Extents }
     }
 
-    /// Fills `target` with a span's bytes from `position` of `segment` on. Returns whether the retained file had them all, or `None` if it has been
-    /// deleted.
+    /// Fills `target` with a span's bytes from `position` of `segment` on. Returns whether the retained file
+    /// had them all, or `None` if it has been deleted.
     pub async fn read_span(
         &self,
         span: &Span,
@@ -171,7 +171,8 @@ impl<D: Disk> Retained<D> {
         Ok(self.table().files().contains_key(&span.file).then_some(is_intact))
     }
 
-    /// Overwrites those bytes of `target` that can be read from the retained file. Returns whether that is all of them.
+    /// Overwrites those bytes of `target` that can be read from the retained file. Returns whether that is
+    /// all of them.
     async fn overlay(
         &self,
         span: &Span,
@@ -187,7 +188,7 @@ impl<D: Disk> Retained<D> {
         self.read_parts((span.file, FileKind::Data), &parts, target, access).await
     }
 
-    /// `parts` are in the file's order. Returns whether all could be read.
+    /// Reads `parts`, which are sorted by file position, into `target`. Returns whether all could be read.
     async fn read_parts(
         &self,
         file: (FileNumber, FileKind),
@@ -249,7 +250,7 @@ impl<D: Disk> Retained<D> {
     }
 }
 
-/// What lies beyond the end of the file is a hole too.
+/// Fills `target` from the file. Bytes beyond the end of the file are a hole too, and read as zeros.
 async fn read_or_zeros(file: &impl DiskFile, position: u64, target: &mut [u8]) -> DiskResult<()> {
     let read = file.read_at(position, target.len()).await?;
     target[..read.len()].copy_from_slice(&read);

@@ -1,4 +1,4 @@
-//! The spans of each log, and how much of each retained file is still needed. Pure.
+//! The span table: the spans of each log, and the live bytes of each retained file. Performs no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -8,17 +8,18 @@ use crate::clock::MonotonicMs;
 use crate::partition::segment::SegmentMeta;
 use crate::types::{Offset, TopicIdPartition};
 
-/// A file with deleted records is drained this much later, even under load.
+/// A file that holds deleted records is drained after this delay, even under load.
 const ERASE_DELAY_MS: i64 = 15 * 60_000;
-/// The same once most of it is dead. Retention often deletes the rest meanwhile.
+/// The drain delay once most of a file is dead. Retention often deletes the rest in the meantime.
 const RECLAIM_DELAY_MS: i64 = 60_000;
-/// The same for any file, because it also holds batches that were copied, such as those of compacted topics.
+/// The age at which any file is drained, because it also holds batches that were copied, such as those of
+/// compacted topics.
 const AGE_MAX_MS: i64 = 24 * 3_600_000;
 
-/// Counts a shard's retained files.
+/// The sequence number of a retained file within its shard.
 pub(crate) type FileNumber = u64;
 
-/// A byte of a log.
+/// A byte position in a log: a segment and a position within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     /// The segment's base offset.
@@ -30,17 +31,17 @@ impl Place {
     pub const MIN: Place = Place { segment: Offset(i64::MIN), position: 0 };
     pub const MAX: Place = Place { segment: Offset(i64::MAX), position: u32::MAX };
 
-    /// No span reaches `u32::MAX`, so larger positions are all alike.
+    /// Saturates `position` at `u32::MAX`, which no span reaches.
     pub fn new(segment: Offset, position: u64) -> Place {
         Place { segment, position: position.try_into().unwrap_or(u32::MAX) }
     }
 
-    /// Where a log with these segments ends.
+    /// The end position of a log with these segments.
     pub fn end_of(segments: &[SegmentMeta]) -> Place {
         segments.last().map_or(Place::MIN, |active| Place::new(active.base_offset, active.size))
     }
 
-    /// All places of a segment.
+    /// The range of all positions in a segment.
     pub fn segment(segment: Offset) -> Range<Place> {
         Place::new(segment, 0)..Place::new(segment, u64::MAX)
     }
@@ -50,7 +51,7 @@ impl Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
     pub start: Place,
-    /// Less than its extents after a truncation.
+    /// The length. After a truncation it is less than the sum of the extents.
     pub bytes: u32,
     pub file: FileNumber,
     pub(super) extents: ExtentList,
@@ -61,16 +62,16 @@ impl Span {
         Place { position: self.start.position + self.bytes, ..self.start }
     }
 
-    /// Its positions in the segment.
+    /// The byte range in the segment.
     pub fn range(&self) -> Range<u64> {
         self.start.position.into()..self.end().position.into()
     }
 }
 
-/// A retained file.
+/// Space accounting for a retained file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileUse {
-    /// Of its spans when it was retained.
+    /// The total size of the spans when the file was retained.
     pub initial_bytes: u64,
     pub live_bytes: u64,
     pub spans: usize,
@@ -82,7 +83,7 @@ impl FileUse {
         self.live_bytes < self.initial_bytes / 2
     }
 
-    /// Whether it has to be drained even if the disk is busy.
+    /// Whether the file must be drained even if the disk is busy.
     pub fn is_overdue(&self, now_ms: MonotonicMs) -> bool {
         now_ms >= self.drain_by_ms
     }
@@ -90,13 +91,14 @@ impl FileUse {
 
 #[derive(Debug, Default)]
 pub(crate) struct SpanTable {
-    /// In order of place, which is also the order of files. None is empty.
+    /// The spans of each log in position order, which is also file order. No queue is empty.
     logs: BTreeMap<TopicIdPartition, VecDeque<Span>>,
     files: BTreeMap<FileNumber, FileUse>,
 }
 
 impl SpanTable {
-    /// Adds a file with a higher number than all others. Its spans supersede those from their places on.
+    /// Adds a file with a higher number than all others. Each new span supersedes the log's older spans from
+    /// its start position on.
     pub(super) fn add(
         &mut self,
         file: FileNumber,
@@ -119,7 +121,7 @@ impl SpanTable {
         }
     }
 
-    /// Returns whether any span was affected.
+    /// Ends the spans that match `tombstone`. Returns whether any span was affected.
     pub(super) fn end(&mut self, tombstone: &Tombstone, now_ms: MonotonicMs) -> bool {
         let mut has_changed = false;
         for id in tombstone.partition.map_or_else(|| self.partitions(), |id| vec![id]) {
@@ -152,7 +154,7 @@ impl SpanTable {
         assert!(self.files.remove(&file).is_some_and(|it| it.spans == 0), "file {file} is needed");
     }
 
-    /// The spans of a log that overlap `places`, in order.
+    /// The spans of a log that overlap `positions`, in order.
     pub fn spans(&self, id: TopicIdPartition, places: Range<Place>) -> impl DoubleEndedIterator<Item = Span> {
         self.logs.get(&id).into_iter().flat_map(move |spans| {
             let first = spans.partition_point(|span| span.end() <= places.start);
@@ -160,12 +162,12 @@ impl SpanTable {
         })
     }
 
-    /// Whether a log has spans that overlap `places`.
+    /// Whether a log has spans that overlap `positions`.
     pub fn has_spans(&self, id: TopicIdPartition, places: Range<Place>) -> bool {
         self.spans(id, places).next().is_some()
     }
 
-    /// Where the last span of a segment ends, or 0.
+    /// The end of the last span of a segment, or 0.
     pub fn segment_end(&self, id: TopicIdPartition, segment: Offset) -> u64 {
         self.spans(id, Place::segment(segment)).next_back().map_or(0, |span| span.range().end)
     }
@@ -176,7 +178,7 @@ impl SpanTable {
         self.logs.iter().filter_map(|(id, spans)| Some((*id, find(spans)?))).collect()
     }
 
-    /// Those that have spans.
+    /// The partitions that have spans.
     pub fn partitions(&self) -> Vec<TopicIdPartition> {
         self.logs.keys().copied().collect()
     }

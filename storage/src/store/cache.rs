@@ -1,15 +1,16 @@
-//! The shard's tail cache: the journal's commit buffers, kept after their write, and those of large batches that went straight to segments.
+//! The shard's tail cache: the journal's commit buffers, kept after their write, and the buffers of batches
+//! that bypassed the journal. Performs no I/O.
 //!
-//! Recent batches are read from here. A commit is pinned until all its batches are in synced segments; after that it may go, oldest first,
-//! when the bound is passed. Cold reads never enter, so a consumer that reads from the beginning cannot evict the hot tail.
-//! Small batches of many partitions share a commit's buffer, so no small batch keeps a large buffer for itself.
-//! Pure: knows bytes, sequences and the indexes of the logs that a commit touched, and where it was written.
+//! Recent batches are read from here. A commit is pinned until all its batches are in synced segments. After
+//! that it can be evicted, oldest first, when the cache exceeds its limit. Cold reads are never cached here,
+//! so a consumer that reads from the beginning cannot evict the hot tail. Small batches of many partitions
+//! share a commit's buffer, so no small batch occupies a large buffer alone.
 
 use crate::{disk::FrozenBuf, journal::FileSeq, partition::tail::own_buffer_number};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The number of a log in its shard's table.
+/// The index of a log in its shard's table.
 pub type LogIndex = u32;
 
 #[derive(Debug)]
@@ -17,31 +18,32 @@ struct CachedCommit {
     seq: u64,
     /// `None` until the journal has frozen the buffer.
     data: Option<Bytes>,
-    /// Where it is in the journal. `None` for a commit that was replayed.
+    /// The commit's file and position in the journal. `None` for a replayed commit.
     place: Option<(FileSeq, u32)>,
-    /// Batches that bypassed the journal: the commit only names them.
+    /// Batches that bypassed the journal. The commit holds only references to them.
     large_batches: Vec<BypassedBatch>,
-    /// What keeping `data` and the others costs: the capacity of the whole buffers.
+    /// The memory charged for `data` and `large_batches`: the full capacity of their buffers.
     retained_bytes: usize,
     /// Logs with a batch in this commit, each once.
     touched: Vec<LogIndex>,
 }
 
-/// A large batch, laid out as it lies in the blocks of its segment.
+/// A large batch, aligned as in the blocks of its segment.
 #[derive(Debug, Clone)]
 pub struct LargeBatchBuffer {
-    /// The blocks.
+    /// The whole blocks that contain the batch.
     pub data: FrozenBuf,
-    /// Where in the first block the batch begins.
+    /// The position of the batch within the first block.
     pub lead: usize,
-    /// Its size.
+    /// The size of the batch.
     pub bytes: usize,
-    /// Where in the segment it begins; `None` if what is before it in the first block is not the segment's.
+    /// The position of the batch in the segment; `None` if the preceding bytes of the first block do not
+    /// match the segment.
     pub position: Option<u64>,
 }
 
 impl LargeBatchBuffer {
-    /// The batch itself.
+    /// The batch without the surrounding padding.
     pub fn batch(&self) -> Bytes {
         self.data.slice(self.lead..self.lead + self.bytes)
     }
@@ -54,15 +56,13 @@ pub enum BypassedBatch {
     LaidOut(LargeBatchBuffer),
     /// In a buffer that it shares with the batches appended before and after it.
     Packed {
-        /// The batch.
         batch: Bytes,
-        /// What was left unused in the previous buffer because the batch did not fit. Bytes.
+        /// The space left unused in the previous buffer because the batch did not fit.
         skipped_bytes: usize,
     },
 }
 
 impl BypassedBatch {
-    /// The batch itself.
     pub fn batch(&self) -> Bytes {
         match self {
             Self::LaidOut(buffer) => buffer.batch(),
@@ -78,16 +78,15 @@ impl BypassedBatch {
     }
 }
 
-/// A log that lost cached batches: everything of commits up to `up_to` is gone from memory.
+/// Reports that a log's batches in all commits up to `up_to` have been evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Evicted {
-    /// The log.
     pub log: LogIndex,
     /// The newest evicted commit.
     pub up_to: u64,
 }
 
-/// Commits from the oldest still in memory to the one that is being filled.
+/// The cached commits, from the oldest in memory to the open commit.
 #[derive(Debug, Default)]
 pub struct CommitCache {
     commits: VecDeque<CachedCommit>,
@@ -97,7 +96,8 @@ pub struct CommitCache {
 }
 
 impl CommitCache {
-    /// Notes that `log` has a batch in commit `seq`. Sequences never decrease; a log is noted once per commit.
+    /// Records that `log` has a batch in commit `seq`. Sequence numbers must not decrease, and each log is
+    /// recorded once per commit.
     pub fn touch(&mut self, seq: u64, log: LogIndex) {
         match self.commits.back_mut() {
             Some(c) if c.seq == seq => c.touched.push(log),
@@ -115,7 +115,8 @@ impl CommitCache {
         }
     }
 
-    /// The journal has frozen commit `seq`: its bytes can be read from now on. A commit that touched no log is not kept.
+    /// Stores the final bytes of commit `seq`, which makes them readable. A commit that touched no log is not
+    /// cached.
     pub fn freeze(&mut self, seq: u64, data: Bytes, retained_bytes: usize) {
         if let Some(i) = self.find(seq) {
             let commit = &mut self.commits[i];
@@ -127,24 +128,24 @@ impl CommitCache {
         }
     }
 
-    /// Commit `seq` is written at `position` of a journal file.
+    /// Records that commit `seq` is written at `position` of a journal file.
     pub fn place(&mut self, seq: u64, file: FileSeq, position: u32) {
         if let Some(i) = self.find(seq) {
             self.commits[i].place = Some((file, position));
         }
     }
 
-    /// Where commit `seq` begins in this journal file, if it is known to be there.
+    /// The position of commit `seq` in `file`, if it is known to be in that file.
     pub fn position_in(&self, seq: u64, file: FileSeq) -> Option<u32> {
         self.commits[self.find(seq)?].place.filter(|(found, _)| *found == file).map(|(_, position)| position)
     }
 
-    /// How many large batches commit `seq` names.
+    /// The number of bypassed batches that commit `seq` references.
     pub fn large_batches_of(&self, seq: u64) -> usize {
         self.find(seq).map_or(0, |i| self.commits[i].large_batches.len())
     }
 
-    /// Keeps a large batch that commit `seq` names; the log was noted before.
+    /// Caches a bypassed batch that commit `seq` references. `touch` must have been called for its log.
     pub fn put_large_batch(&mut self, seq: u64, batch: BypassedBatch) {
         let i = self.find(seq).expect("a log was touched by the commit");
         let bytes = batch.retained_bytes();
@@ -159,7 +160,7 @@ impl CommitCache {
         self.commits[self.find(seq)?].large_batches.get(number)
     }
 
-    /// The batch at this place of commit `seq`, if it has a buffer of its own.
+    /// The batch at location `at` of commit `seq`, if it has a buffer of its own.
     pub fn large_batch(&self, seq: u64, at: u32) -> Option<&LargeBatchBuffer> {
         match self.bypassed_batch(seq, at)? {
             BypassedBatch::LaidOut(buffer) => Some(buffer),
@@ -167,7 +168,7 @@ impl CommitCache {
         }
     }
 
-    /// Part of commit `seq`, if it is frozen and still in memory; or a large batch.
+    /// A slice of commit `seq`, if it is frozen and still cached, or the bypassed batch that `at` refers to.
     pub fn slice(&self, seq: u64, at: u32, len: u32) -> Option<Bytes> {
         if own_buffer_number(at).is_some() {
             return self.bypassed_batch(seq, at).map(BypassedBatch::batch);
@@ -176,7 +177,7 @@ impl CommitCache {
         Some(data.slice(at as usize..at as usize + len as usize))
     }
 
-    /// About how many bytes are kept of commit `seq` and the later ones.
+    /// Estimates the cached bytes of commit `seq` and all later commits.
     pub fn bytes_from(&self, seq: u64) -> usize {
         self.find(seq).map_or(0, |i| self.retained_bytes / self.commits.len() * (self.commits.len() - i))
     }
@@ -186,7 +187,8 @@ impl CommitCache {
         self.find(seq).map_or(&[], |i| &self.commits[i].touched)
     }
 
-    /// The commit at which the oldest pinned ones come to `bytes`; `None` if all together are less.
+    /// The last commit of the shortest prefix of pinned commits that totals at least `bytes`; `None` if less
+    /// is pinned.
     pub fn pinned_prefix(&self, bytes: usize) -> Option<u64> {
         let mut sum = 0;
         let pinned = self.commits.iter().skip_while(|c| c.seq <= self.released);
@@ -199,14 +201,14 @@ impl CommitCache {
             .map(|(seq, _)| seq)
     }
 
-    /// Everything up to commit `up_to` is in synced segments and no longer pinned.
+    /// Unpins all commits up to `up_to`, whose batches are now in synced segments.
     pub fn release(&mut self, up_to: u64) {
         let newly = self.commits.iter().skip_while(|c| c.seq <= self.released).take_while(|c| c.seq <= up_to);
         self.pinned_bytes -= newly.map(|c| c.retained_bytes).sum::<usize>();
         self.released = self.released.max(up_to);
     }
 
-    /// Drops released commits, oldest first, until at most `limit_bytes` are kept. Tells which logs lost batches.
+    /// Evicts released commits, oldest first, until at most `limit_bytes` remain. Returns the affected logs.
     pub fn evict(&mut self, limit_bytes: usize) -> Vec<Evicted> {
         let mut evicted = Vec::new();
         while self.retained_bytes > limit_bytes
@@ -220,22 +222,20 @@ impl CommitCache {
         evicted
     }
 
-    /// Bytes of buffers that are kept.
+    /// The total size of the cached buffers.
     pub fn retained_bytes(&self) -> usize {
         self.retained_bytes
     }
 
-    /// Bytes of buffers that must be kept because the segments do not have them yet.
+    /// The size of the buffers that cannot be evicted because their batches are not in segments yet.
     pub fn pinned_bytes(&self) -> usize {
         self.pinned_bytes
     }
 
-    /// Number of commits kept.
     pub fn len(&self) -> usize {
         self.commits.len()
     }
 
-    /// Whether nothing is kept.
     pub fn is_empty(&self) -> bool {
         self.commits.is_empty()
     }

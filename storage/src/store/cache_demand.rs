@@ -1,13 +1,13 @@
-//! How much of the cache readers are likely to need. Pure.
+//! An estimate of the cache size that readers need. Performs no I/O.
 //!
-//! Memory that is used for the first time costs a page fault, and memory that is reused soon is faster. So the cache stays small, and
-//! grows towards its limit only while readers lag by more than half of it.
+//! Memory that is used for the first time costs a page fault, and memory that is reused soon is faster. So
+//! the cache stays small, and grows towards its limit only while readers lag by more than half of it.
 
 use crate::clock::MonotonicMs;
 
-/// It covers the flusher's lag, and consumers that pause for a few seconds.
+/// The minimum demand, which covers the flusher's lag and consumers that pause for a few seconds.
 const BYTES_MIN: usize = 256 << 20;
-/// A reader's lag counts for one to two of these.
+/// A reader's lag is remembered for one to two periods.
 const PERIOD_MS: i64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -18,12 +18,12 @@ pub(crate) struct CacheDemand {
 }
 
 impl CacheDemand {
-    /// A reader has asked for a batch after which the shard has appended `lag_bytes`.
+    /// Records a read of a batch after which the shard has appended `lag_bytes`.
     pub fn note_read(&mut self, lag_bytes: usize) {
         self.lag_bytes[0] = self.lag_bytes[0].max(lag_bytes);
     }
 
-    /// To be called about every second.
+    /// Starts a new period when one is due. Call it about once per second.
     pub fn tick(&mut self, now_ms: MonotonicMs) {
         if now_ms >= self.period_end_ms {
             (self.lag_bytes, self.period_end_ms) = ([0, self.lag_bytes[0]], now_ms + PERIOD_MS);

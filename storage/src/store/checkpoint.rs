@@ -1,21 +1,25 @@
-//! The flushed checkpoint: up to where each partition is safely in synced segments, and what cannot be read back from segments cheaply.
+//! The checkpoint format: the offset up to which each partition is durable in segments, and the state that is
+//! expensive to rebuild from them.
 //!
-//! One record per flush round, appended to a small record log and durable before the journal is released; it holds the partitions that changed.
-//! The last entry of a partition counts. So a restart reads no segments, except what was written after the last round.
+//! Each flush round appends one record with the changed partitions to a small record log. The record is
+//! durable before the journal is released, and the last entry of a partition wins. So a restart scans only
+//! the segment data that was written after the last round.
 //!
 //! ```text
 //! record   = kind u8 (1 entries, 2 clean shutdown, 3 in use), count u32, entry*
 //!          | kind u8 (4), commit u64: the records before cover the journal up to this commit; from format version 2 on
-//! entry    = topic id 16 bytes, partition i32, flags u8 (1 deleted: nothing follows, 2 clean end follows),
-//!            log start i64, flushed end i64, high watermark i64, [clean end i64],
+//! entry    = topic id 16 bytes, partition i32, flags u8,
+//!            log start i64, flushed end i64, high watermark i64, [clean end i64], [journal from u64],
 //!            segment base i64 (-1 none), segment size u64, first timestamp i64, largest timestamp i64 (i64::MIN not known),
 //!            epochs u32 × {epoch i32, start offset i64},
 //!            producers u32 × producer,
 //!            [transactions], [integrity]
 //! producer = id i64, epoch i16, batches u8 × {last sequence i32, offset delta i32, last offset i64, timestamp i64}
 //! ```
-//! `transactions` follows if flag 16 is set, which is so only in logs that have some: see [`transactions`].
-//! `integrity` follows if flag 32 is set, which is so from format version 2 on: see [`integrity`].
+//! The flags are 1 (deleted: nothing follows), 2 (`clean end` is present), 4 (`journal from` is present), 8
+//! (truncated), 16 ([`transactions`] is present, only in logs that have any) and 32 ([`integrity`] is
+//! present, from format version 2 on).
+//!
 //! Integers are little-endian. The record log adds length and CRC.
 
 mod integrity;
@@ -51,32 +55,34 @@ const KNOWN_FLAGS: u8 =
     FLAG_DELETED | FLAG_CLEAN_END | FLAG_JOURNAL_FROM | FLAG_TRUNCATED | FLAG_TRANSACTIONS | FLAG_INTEGRITY;
 const UNKNOWN_TIME: i64 = i64::MIN;
 
-/// What is known to be safely in segments of one partition.
+/// The state of one partition that is known to be durable in segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PartitionCheckpoint {
     pub log_start: Offset,
     pub flushed_end: Offset,
     pub high_watermark: Offset,
-    /// Everything below was compacted.
+    /// The offset below which the log is compacted.
     pub clean_end: Offset,
-    /// The active segment with what of it is synced.
+    /// The active segment, with its synced size.
     pub active: Option<SegmentMeta>,
     pub epochs: Vec<EpochEntry>,
     pub producers: Vec<ProducerEntry>,
-    /// What a truncation has to take back of their transactions.
+    /// The undo records with which a truncation rolls back transaction state.
     pub undo: Vec<Undo>,
-    /// Those that were aborted, as far as no closed segment tells of them.
+    /// The aborted transactions that are not in the index of a closed segment.
     pub aborted: Vec<Aborted>,
-    /// Up to this commit the journal has nothing to add; 0 if that does not matter. What was truncated or deleted must not come back from there.
+    /// Replay skips the log's journal entries up to this commit, so that truncated or deleted records do not
+    /// reappear. 0 if none are skipped.
     pub journal_from: u64,
-    /// What the segments hold behind this is to be removed: the log was truncated here, and a crash may have come between.
+    /// Whether the log was truncated to `flushed_end`. Recovery removes any later segment data, because a
+    /// crash may have interrupted the truncation.
     pub is_truncated: bool,
-    /// Its closed segments and its damage.
+    /// The closed segments and the known damage.
     pub integrity: Option<Integrity>,
 }
 
 impl PartitionCheckpoint {
-    /// What the log's segments hold now; the caller has synced them.
+    /// Captures the current contents of the log's segments, which the caller must have synced.
     pub fn of(state: &LogFields) -> Self {
         let epochs = state.leader_epochs.entries().iter();
         let mut producers: Vec<ProducerEntry> = state.producers_as_written();
@@ -103,22 +109,22 @@ impl PartitionCheckpoint {
     }
 }
 
-/// All that the checkpoint records of a shard say.
+/// The result of replaying a shard's checkpoint records.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     pub partitions: AHashMap<TopicIdPartition, PartitionCheckpoint>,
     pub is_clean: bool,
-    /// The file had records. A store writes some before it takes any data.
+    /// Whether the file had records. A store writes some before it accepts any data.
     pub were_found: bool,
     /// See [`RecordBuilder::put_guard`].
     pub has_guard: bool,
-    /// The journal shows that there were more records. Any log may have had data.
+    /// Whether the journal shows that records are missing. Any log may then have had data.
     pub are_lost: bool,
     /// See [`covers_record`].
     pub covered: Option<u64>,
 }
 
-/// A record that cannot be read.
+/// The error for a checkpoint record that is truncated or has an unknown format.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unreadable;
 
@@ -143,7 +149,7 @@ impl RecordBuilder {
     }
 
     pub fn put(&mut self, id: &TopicIdPartition, c: &PartitionCheckpoint) {
-        // A start relies on it: see `LogState::restored`.
+        // Recovery relies on these invariants: see `LogState::restored`.
         assert!(c.log_start <= c.flushed_end && c.high_watermark <= c.flushed_end, "{id}: {c:?}");
         assert!(c.active.is_none_or(|active| active.base_offset <= c.flushed_end), "{id}: {c:?}");
         let is_compacted = c.clean_end > Offset::ZERO;
@@ -193,7 +199,8 @@ impl RecordBuilder {
         self.begin(id, FLAG_DELETED);
     }
 
-    /// The deletion of a partition that cannot exist, with a flag that release 0.1.0 does not know.
+    /// Adds an entry that release 0.1.0 rejects: the deletion of a partition that cannot exist, with a flag
+    /// unknown to that release.
     pub fn put_guard(&mut self) {
         self.begin(&TopicIdPartition::new(Uuid::nil(), PartitionId(0)), FLAG_DELETED | FLAG_TRANSACTIONS);
     }
@@ -211,7 +218,7 @@ impl RecordBuilder {
     }
 }
 
-/// What the producer's batches say of it.
+/// Encodes a producer's id, epoch and recent batches.
 fn put_producer(out: &mut Vec<u8>, p: &ProducerEntry) {
     out.extend_from_slice(&p.producer_id.0.to_le_bytes());
     out.extend_from_slice(&p.producer_epoch.to_le_bytes());
@@ -224,23 +231,24 @@ fn put_producer(out: &mut Vec<u8>, p: &ProducerEntry) {
     }
 }
 
-/// The record that says that everything was flushed before the store was closed.
+/// The clean shutdown record: everything was flushed before the store was closed.
 pub(crate) fn clean_record() -> Vec<u8> {
     vec![KIND_CLEAN]
 }
 
-/// The record that says that the store is open: until the next clean record it is not clean.
+/// The record that marks the store as open, and so as not clean until the next clean shutdown record.
 pub(crate) fn in_use_record() -> Vec<u8> {
     vec![KIND_IN_USE]
 }
 
-/// The record that lets the journal be released up to `commit`. A journal that was released further shows that later records are lost.
+/// The record that lets the journal be released up to `commit`. A journal that was released further shows
+/// that later records are lost.
 pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
     [&[KIND_COVERS][..], &commit.to_le_bytes()].concat()
 }
 
 impl Checkpoints {
-    /// Takes over one record, in the order in which they were written.
+    /// Applies one record. Records must be applied in the order in which they were written.
     pub fn apply(&mut self, record: &[u8]) -> Result<(), Unreadable> {
         let mut r = Reader(record);
         match r.u8()? {
@@ -279,7 +287,7 @@ impl Checkpoints {
             size: r.i64()? as u64,
             first_timestamp: time(r.i64()?),
             max_timestamp: time(r.i64()?),
-            // The file tells the rest.
+            // The remaining fields are recovered from the file.
             ..SegmentMeta::new(Offset::ZERO)
         };
         let mut epochs = Vec::new();
@@ -436,7 +444,8 @@ mod tests {
         assert!(!all.is_clean);
     }
 
-    /// A log with an open transaction, one that was aborted just now, and a producer of which only the marker is known.
+    /// A log with an open transaction, one that was aborted just now, and a producer of which only the marker
+    /// is known.
     fn with_transactions(end: i64) -> PartitionCheckpoint {
         let plain = checkpoint(end);
         let open = ProducerEntry {

@@ -1,4 +1,4 @@
-//! The record log that holds a shard's checkpoints, rewritten when most of it is history.
+//! The record log that holds a shard's checkpoints. It is rewritten when most of it is obsolete.
 
 use crate::{
     data_dir::FormatVersion,
@@ -20,16 +20,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Below this size a rewrite is not worth it. Bytes.
+/// Smaller logs are not worth rewriting.
 const REWRITE_FROM_BYTES: u64 = 1 << 20;
-/// A rewrite puts partitions together into records of about this size. Bytes.
+/// A rewrite groups partitions into records of about this size.
 const REWRITE_RECORD_BYTES: usize = 256 << 10;
 
 pub(crate) const FILE_NAME: &str = "checkpoints";
 
 pub(crate) struct CheckpointLog<D: Disk> {
     log: futures::lock::Mutex<RecordLog<D>>,
-    /// Size after the last rewrite. Bytes.
+    /// The size of the log after it was opened or last rewritten.
     live_bytes: Cell<u64>,
     /// See [`RecordBuilder::put_guard`].
     has_guard: Cell<bool>,
@@ -38,7 +38,8 @@ pub(crate) struct CheckpointLog<D: Disk> {
 }
 
 impl<D: Disk> CheckpointLog<D> {
-    /// Opens the checkpoints in `dir`, which must exist, and reads them. From format version 2 on, a corrupt file is set aside and counts as missing.
+    /// Opens the checkpoints in `dir`, which must exist, and reads them. From format version 2 on, a corrupt
+    /// file is set aside and counts as missing.
     pub async fn open(
         disk: &D,
         dir: &Path,
@@ -66,12 +67,14 @@ impl<D: Disk> CheckpointLog<D> {
         ))
     }
 
-    /// The next rewrite says that the journal may be released up to `commit`.
+    /// Makes the next rewrite record that the journal may be released up to `commit`.
     pub fn cover(&self, commit: u64) {
         self.covered.set(commit);
     }
 
-    /// Makes a record durable, with the commit up to which it `covers` the journal. Not after a failure: what counts as written then may not be synced.
+    /// Durably appends a record, with the commit up to which it `covers` the journal, and rewrites the log if
+    /// it has grown large. Fails if the store has failed, because data that counts as written may then be
+    /// unsynced.
     pub async fn write(
         &self,
         shared: &Shared<D>,
@@ -95,12 +98,13 @@ impl<D: Disk> CheckpointLog<D> {
         Ok(())
     }
 
-    /// Makes a record durable, however large the log has become: the next [`write`](Self::write) sees to that.
+    /// Durably appends a record without ever rewriting the log, which is left to the next
+    /// [`write`](Self::write).
     pub async fn write_only(&self, record: RecordBuilder) -> Result<(), StorageError> {
         self.log.lock().await.append(&[record.finish()]).await
     }
 
-    /// Makes the guard against release 0.1.0 durable, unless it is.
+    /// Durably appends the guard against release 0.1.0, unless it is already present.
     pub async fn write_guard(&self) -> Result<(), StorageError> {
         let mut log = self.log.lock().await;
         if !self.has_guard.get() {
@@ -112,15 +116,15 @@ impl<D: Disk> CheckpointLog<D> {
         Ok(())
     }
 
-    /// Makes durable that a partition was deleted.
+    /// Durably records the deletion of a partition.
     pub async fn write_deleted(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let mut record = RecordBuilder::new();
         record.put_deleted(id);
         self.log.lock().await.append(&[record.finish()]).await
     }
 
-    /// Replaces all by what the partitions have in segments now, and says whether the store is in use or cleanly closed. The caller has seen to it
-    /// that all that counts is synced.
+    /// Replaces the log with a snapshot of all partitions, and marks the store as in use or cleanly closed.
+    /// The caller must have synced all written segment data.
     pub async fn rewrite(&self, shared: &Shared<D>, is_clean: bool) -> Result<(), StorageError> {
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
@@ -148,10 +152,10 @@ fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
     Ok(checkpoints)
 }
 
-/// Records of all partitions, and `last` behind them.
+/// Returns the checkpoint records of all partitions, followed by `last`.
 fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Vec<u8>) -> Vec<Vec<u8>> {
     let covers = |commit| (shared.format_version.get() >= FormatVersion::V2).then(|| covers_record(commit));
-    // For a file that loses the rest.
+    // If the file loses the later records, this one lets recovery detect it.
     let mut records = Vec::from_iter(covers(0));
     let mut record = RecordBuilder::new();
     if has_guard {
@@ -161,7 +165,7 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
         let state = log.state.borrow();
         let checkpoint = match &state.availability {
             Availability::Online => PartitionCheckpoint::of(&state),
-            // What was known before it went offline is evidence, and stays.
+            // Preserve the last checkpoint from before the log went offline, as evidence.
             Availability::Offline(_) => match &state.last_checkpoint {
                 Some(known) => (**known).clone(),
                 None => continue,

@@ -1,4 +1,4 @@
-//! What follows from the journal's commits: everything that happens when one begins to be written, and when its sync returns, in order.
+//! The store's handling of journal events: the start of a commit's write, and the completion of its sync.
 
 use crate::{
     disk::Disk,
@@ -25,7 +25,8 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// A commit is being written. Its bytes are final, so its batches can be read, by replicas and the writers of large batches first of all.
+    /// Handles the start of a commit's write. Its bytes are final, so its batches become readable, primarily
+    /// for replication and the writers of large batches.
     fn commit_began(&self, commit: &Commit) {
         self.gates.commit_began();
         let (data, charged_bytes) = match &commit.packed {
@@ -40,24 +41,26 @@ impl<D: Disk> Shared<D> {
         self.observe(CommitEvent::Readable);
     }
 
-    /// The sync of a commit has returned: it is as durable as its batches asked for. When this is done the journal wakes those who wait for the commit
-    /// (`Journal::durable`), producers among them.
+    /// Handles a completed commit, which has reached the durability that its batches requested. Afterward the
+    /// journal wakes the commit's waiters (`Journal::durable`), including producers.
     fn commit_is_durable(&self, commit: CommitSeq, latency: Duration) {
-        // 1. The disk has time for cold reads.
+        // 1. Report the latency, and let cold reads use the disk.
         self.gates.commit_ended(latency);
         self.observe(CommitEvent::Done(latency));
 
-        // 2. The durable ends of the logs move, and the high watermarks of those with one replica: fetches that wait for that wake.
+        // 2. Advance the durable ends, and the high watermarks of single-replica logs, which wakes waiting
+        //    fetches.
         assert!(commit.0 > self.durable.get(), "commits become durable in order");
         self.durable.set(commit.0);
         let replicated = self.logs_made_durable(commit);
 
-        // 3. Replication hears of the others: followers acknowledge, leaders count themselves.
+        // 3. Notify replication of the other logs: followers acknowledge, and leaders count their own
+        //    replica.
         if !replicated.is_empty() {
             self.observe(CommitEvent::Durable(&replicated));
         }
 
-        // 4. What is durable can go to segments. The flusher begins if it is time.
+        // 4. Durable batches can now be flushed to segments. Wake the flusher if a round is due.
         if self.dirty_since_ms.get().is_none() {
             self.dirty_since_ms.set(Some(self.now_ms.get()));
         }
@@ -66,11 +69,13 @@ impl<D: Disk> Shared<D> {
             self.flush_wanted.notify_all();
         }
 
-        // 5. Old commits leave memory, also while a flush is under way: buffers that go one by one are used again, those that go by the hundred are freed.
+        // 5. Evict old commits, even during a flush: buffers evicted one by one are reused, whereas hundreds
+        //    evicted together are freed.
         self.evict();
     }
 
-    /// Moves the durable ends of the logs that have batches in `commit`. Answers those of replicated logs.
+    /// Advances the durable ends of the logs that have batches in `commit`. Returns the new ends of the
+    /// replicated logs.
     fn logs_made_durable(&self, commit: CommitSeq) -> Vec<(TopicIdPartition, Offset)> {
         let cache = self.cache.borrow();
         let mut replicated = Vec::new();

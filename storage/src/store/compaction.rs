@@ -1,4 +1,4 @@
-//! Which of the shard's logs is compacted next.
+//! Selection of the next log to compact.
 
 use crate::{
     clock::ProvenWallClockMs,
@@ -15,14 +15,15 @@ use crate::{
 use std::rc::Rc;
 
 impl<D: Disk> ShardStore<D> {
-    /// Cleans the log that needs it most; none if no log needs it. One at a time: the caller waits for the end before it asks again.
+    /// Compacts the dirtiest eligible log, or returns `None` if no log is due. Calls must not overlap.
     ///
-    /// Ends early when the store is closed. Dropping the future is like a crash: nothing is lost.
+    /// Returns early when the store is closed. Dropping the future is like a crash: nothing is lost.
     ///
-    /// A log whose files are damaged or cannot be read is left alone from then on.
+    /// A log whose files are damaged or unreadable is marked as uncleanable and skipped from then on.
     ///
     /// # Errors
-    /// A full disk, a store that has failed. What was cleaned is clean, the rest is as it was.
+    /// The disk is full, or the store has failed. Segments that were already compacted stay so, and the rest
+    /// are unchanged.
     pub async fn clean_next<H: CleanerHost>(
         &self,
         host: &H,
@@ -30,7 +31,8 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ProvenWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.shared.cleaner_looked_ms.set(self.shared.now_ms.get());
-        // An interrupted migration begins again from checkpoints that list the segments as they are now.
+        // An interrupted migration restarts from checkpoints that list the current segments, so these must
+        // not change.
         if self.shared.switches.migrating.get() {
             return Ok(None);
         }
@@ -41,7 +43,7 @@ impl<D: Disk> ShardStore<D> {
         Ok(report)
     }
 
-    /// The log with the largest dirty share among those that are due.
+    /// The log with the highest dirty ratio among those that are due.
     async fn dirtiest(&self, now_ms: i64) -> Result<Option<Rc<LogInner<D>>>, StorageError> {
         let mut best: Option<(f64, Rc<LogInner<D>>)> = None;
         let count = self.shared.logs.borrow().len() as u32;

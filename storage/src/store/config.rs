@@ -1,4 +1,4 @@
-//! What a store is opened with, and what it tells about its opening.
+//! The configuration of a store, its recovery report and its statistics.
 
 use std::{path::PathBuf, rc::Rc, sync::Arc};
 
@@ -11,14 +11,15 @@ use crate::journal::{Durability, JournalConfig};
 use crate::store::Device;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
-/// The metadata's view of a partition that the disk holds data of.
+/// The status in the cluster metadata of a partition that has data on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicStatus {
-    /// The partition exists. If it is not wanted here, it has been reassigned, and the data here may go.
+    /// The partition exists. If it is not assigned to this broker, it has been reassigned, and its local data
+    /// may be deleted.
     Live,
     /// The partition is tiered, and assigned to other brokers only. Its data waits in `reassigned/`.
     Tiered,
-    /// The deletion of its topic is recorded: its data may go.
+    /// The deletion of the topic is recorded, so the data may be deleted.
     Gone,
     /// The metadata does not account for it. Its data is moved to `strays/`, and never deleted.
     Unknown,
@@ -33,97 +34,104 @@ impl TopicStatus {
 /// How the store avoids writing small batches twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JournalBypass {
-    /// While the disk is saturated, journal files are [retained](crate::retained) instead of being copied. Needs format version 3.
+    /// While the disk is saturated, journal files are [retained](crate::retained) instead of being copied.
+    /// Needs format version 3.
     Auto,
-    /// Those of busy logs are written directly to their segments. Needs format version 2.
+    /// The small batches of busy logs are written directly to their segments. Needs format version 2.
     Always,
-    /// It does not.
+    /// Small batches are always written twice.
     Off,
 }
 
-/// Who moves the high watermark.
+/// How the high watermark of a log advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum HighWatermarkMode {
-    /// The only replica: committed is what is durable here.
+    /// For a single replica: records are committed once they are durable locally.
     #[default]
     FollowsDurableEnd,
-    /// One of several replicas: replication decides, by [`crate::partition::PartitionLog::advance_high_watermark`].
+    /// For one of several replicas: replication calls
+    /// [`crate::partition::PartitionLog::advance_high_watermark`].
     Replicated,
 }
 
-/// What the shell hears of the journal's commits, in their order. Up to two are in flight.
+/// A notification about a journal commit, delivered in commit order. Up to two commits are in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitEvent<'a> {
-    /// A commit is being written: its batches can be read from now on. None of them is durable.
+    /// The write of a commit has started. Its batches are readable, but not yet durable.
     Readable,
-    /// A commit is as durable as its batches asked for. Writing it took this long.
+    /// A commit has reached the durability that its batches requested, with this latency.
     Done(std::time::Duration),
-    /// It has batches of replicated logs: up to where it makes each of them durable.
+    /// The new durable ends of the replicated logs that have batches in the completed commit.
     Durable(&'a [(TopicIdPartition, Offset)]),
 }
 
-/// How one shard's store is set up.
+/// The configuration of one shard's store.
 #[derive(Clone)]
 pub struct StoreConfig {
     /// The broker's data directory, common to all shards.
     pub data_dir: PathBuf,
-    /// This shard.
+    /// The index of this shard.
     pub shard: u32,
-    /// How many shards there are.
+    /// The number of shards.
     pub shards: u32,
-    /// The limits that it shares with the other shards on its disk. With `None`, it has limits of its own.
+    /// The I/O limits shared with the other shards on the disk. With `None`, the shard has its own.
     pub device: Option<Arc<Device>>,
-    /// The shard's journal.
     pub journal: JournalConfig,
-    /// What an acknowledgement means, unless a topic's configuration says otherwise.
+    /// The durability of acknowledged appends, unless a topic config overrides it.
     pub durability: Durability,
-    /// Bound of the tail cache. Bytes of commit buffers.
+    /// The size limit of the tail cache.
     pub cache_bytes: usize,
-    /// Data is refused while the file system has less free space than this. Bytes.
+    /// Appends are rejected while the file system has less free space than this.
     pub low_space_bytes: u64,
-    /// Batches from this size on are written once, straight to their segment, and only named in the journal. Bytes.
+    /// Batches of at least this size are written once, directly to their segment. The journal holds only a
+    /// reference.
     pub large_batch_bytes: usize,
-    /// A log is busy while this much of it waits for the disk on average. Bytes.
+    /// A log is busy while, on average, this much of its data is waiting for the disk.
     pub busy_log_bytes: u64,
     /// How smaller batches are written only once.
     pub journal_bypass: JournalBypass,
     /// The disk always counts as saturated, and any file is worth retaining. For tests.
     pub retains_eagerly: bool,
-    /// A log keeps as many files of deleted segments, to write them again, as it has filled segments within this time. Milliseconds.
+    /// A log keeps one deleted segment file for recycling per segment that it filled within this time.
     pub recycle_ms: i64,
-    /// Smaller files are not worth that. Bytes.
+    /// Smaller files are not recycled.
     pub recycle_from_bytes: u64,
-    /// From so many logs in a round on the flusher has the file system synced as a whole, where that can be, and not each log's segment.
+    /// A flush round with at least this many logs syncs the whole file system, where supported, instead of
+    /// each segment.
     pub sync_together_from: usize,
-    /// The most logs that a round of the flusher takes.
+    /// The maximum number of logs in a flush round.
     pub round_logs: usize,
-    /// Open segment files kept. Those who write, and who recover logs, have at most as many again open for a moment.
+    /// The maximum number of cached open segment files. Writers and recovery may briefly open up to as many
+    /// again.
     pub max_open_files: usize,
-    /// Loaded indexes of closed segments kept. Bytes.
+    /// The size limit of the cached indexes of closed segments.
     pub index_cache_bytes: usize,
-    /// Cold data kept for sequential readers. Bytes.
+    /// The size limit of the cold data that is cached for sequential readers.
     pub read_ahead_bytes: usize,
-    /// Data that has been waiting this long in the journal is flushed although nothing asks for room. Milliseconds.
+    /// Data that has been in the journal this long is flushed even if the space is not needed.
     pub idle_flush_ms: i64,
-    /// Where the start keeps what the journal holds of partitions that are not wanted; without it, that is dropped.
+    /// The directory in which recovery saves the journaled batches of partitions that are not assigned to the
+    /// store. With `None`, `topic_status` decides whether they are dropped or set aside.
     pub strays: Option<PathBuf>,
-    /// An earlier start has opened all shards, so absent checkpoints are lost ones.
+    /// Whether an earlier start opened all shards, so that absent checkpoints must have been lost.
     pub was_opened: bool,
-    /// The format version at the start; see [`ShardStore::set_format_version`](crate::ShardStore::set_format_version).
+    /// The initial format version; see
+    /// [`ShardStore::set_format_version`](crate::ShardStore::set_format_version).
     pub format_version: FormatVersion,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
-    /// Producer entries, one per producer and partition, from which on new producers are refused.
+    /// The number of producer entries, one per producer and partition, at which new producers are rejected.
     pub max_producers: usize,
-    /// When the store is opened: what a crash has left in the journal counts as appended then, for segments whose records have no timestamps. Unless it is
-    /// given they are kept.
+    /// The time at which the store is opened. Replayed batches count as appended at this time, for the
+    /// retention of segments whose records have no timestamps. With the default value such segments are kept.
     pub opened: WallClockMs,
-    /// The metadata's view of a partition.
+    /// Looks up the status of a partition in the cluster metadata.
     pub topic_status: Rc<dyn Fn(TopicIdPartition) -> TopicStatus>,
 }
 
 impl StoreConfig {
-    /// The defaults for shard `shard` of `shards`. The metadata is taken to know nothing: data of partitions that are not wanted is set aside.
+    /// The defaults for shard `shard` of `shards`. Every topic status is `Unknown`, so the data of unassigned
+    /// partitions is set aside.
     pub fn new(data_dir: impl Into<PathBuf>, shard: u32, shards: u32, new_journal_id: Uuid) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -158,8 +166,9 @@ impl StoreConfig {
 }
 
 impl StoreConfig {
-    /// How many logs may be written to or opened at once, of the `most` that are worth it: each takes up to three files, and who has one must not wait for
-    /// another that the rest of them hold.
+    /// The number of logs that may be written or opened concurrently, given that up to `useful_max` would
+    /// help. Each needs up to three files, and a log that holds one must not wait for another that the other
+    /// logs hold.
     pub(crate) fn logs_at_once(&self, most: usize) -> usize {
         most.min(self.max_open_files / 4).max(LOGS_AT_ONCE_MIN)
     }
@@ -167,57 +176,53 @@ impl StoreConfig {
 
 const LOGS_AT_ONCE_MIN: usize = 4;
 
-/// A partition that the store is to hold.
+/// A partition that is assigned to the store.
 #[derive(Debug, Clone)]
 pub struct PartitionSpec {
-    /// Id of its topic.
     pub topic_id: Uuid,
-    /// Name of its topic: part of the directory's name.
+    /// The topic name, which is part of the directory name.
     pub topic: Rc<str>,
-    /// Its number.
     pub partition: PartitionId,
-    /// The leader epoch at present; what is in the log may be older.
+    /// The current leader epoch. The batches in the log may have older ones.
     pub leader_epoch: LeaderEpoch,
-    /// Configuration of its topic.
     pub config: Rc<LogConfig>,
-    /// Who moves its high watermark.
     pub high_watermark: HighWatermarkMode,
 }
 
 impl PartitionSpec {
-    /// The partition by its topic's id.
     pub fn id(&self) -> TopicIdPartition {
         TopicIdPartition::new(self.topic_id, self.partition)
     }
 }
 
-/// What the opening of a store found.
+/// The outcome of opening a store.
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryReport {
     /// Whether the store had been shut down cleanly: nothing had to be replayed.
     pub was_clean: bool,
-    /// Whether the number of shards has changed; the broker calls [`crate::store::ShardStore::finish_migration`] once all shards are open.
+    /// Whether the number of shards has changed; the broker calls
+    /// [`crate::store::ShardStore::finish_migration`] once all shards are open.
     pub is_migrating: bool,
     /// Partitions that are served.
     pub partitions: usize,
-    /// Batches of the journal that the segments lacked.
+    /// Journaled batches that were not yet in segments.
     pub replayed_batches: u64,
-    /// Their size. Bytes.
+    /// The total size of the replayed batches.
     pub replayed_bytes: u64,
     /// Bytes of segment files that were checked by CRC.
     pub scanned_bytes: u64,
     /// Partitions that are damaged and therefore offline, and why.
     pub offline: Vec<(TopicIdPartition, String)>,
-    /// Journal entries of topics that the metadata says are gone, and of partitions that it has given to other brokers.
+    /// Journal entries that were not replayed because their partitions are deleted, reassigned or unknown.
     pub dropped_entries: u64,
 }
 
-/// Figures of a store at one moment.
+/// A snapshot of a store's statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct StoreStats {
     /// Partitions that are served or offline.
     pub partitions: usize,
-    /// Partitions that are damaged.
+    /// Partitions that are offline because of damage.
     pub offline_partitions: usize,
     /// See [`ShardStore::stray_partitions`](crate::ShardStore::stray_partitions).
     pub stray_partitions: usize,
@@ -225,80 +230,79 @@ pub struct StoreStats {
     pub log_bytes: u64,
     /// Bytes of commit buffers in memory.
     pub cache_bytes: usize,
-    /// Those of them that segments do not have yet.
+    /// The part of `cache_bytes` that is not in segments yet.
     pub pinned_bytes: usize,
-    /// Memory of the partitions themselves, without the cache. Bytes.
+    /// The memory used by partition state, excluding the cache.
     pub partition_heap_bytes: usize,
     /// Producer entries: one per producer and partition.
     pub producers: usize,
-    /// The limit on them.
+    /// The limit on `producers`.
     pub max_producers: usize,
-    /// Batches refused because of that limit.
+    /// Batches rejected because of `max_producers`.
     pub refused_producer_batches: u64,
     /// Open segment files.
     pub open_files: usize,
-    /// Batches appended.
     pub appended_batches: u64,
-    /// Bytes appended.
     pub appended_bytes: u64,
     /// Flush rounds completed.
     pub flush_rounds: u64,
     /// Bytes of batches written to segment files.
     pub flushed_bytes: u64,
-    /// Bytes that went to the disk for that: whole blocks, a segment's last one each time that it is written.
+    /// Bytes physically written to segments, in whole blocks. A segment's last block counts each time it is
+    /// written.
     pub segment_written_bytes: u64,
-    /// Bytes of batches that went straight to segments, and not through the journal.
+    /// Bytes of batches written directly to segments, bypassing the journal.
     pub direct_bytes: u64,
-    /// Whether the small batches of busy logs do so at present.
+    /// Whether the small batches of busy logs currently bypass the journal.
     pub is_bypassing_journal: bool,
     /// Bytes of batches that were left in retained journal files instead of being copied.
     pub retained_bytes: u64,
-    /// Those of them that are still there.
+    /// The part of `retained_bytes` that is still in retained files.
     pub undrained_bytes: u64,
     /// Retained journal files.
     pub retained_files: usize,
-    /// Segments that were begun in the file of a deleted one.
+    /// Segments that reused the file of a deleted segment.
     pub recycled_segments: u64,
     /// Bytes of commits written to the journal, in whole blocks.
     pub journal_written_bytes: u64,
     /// Segment files synced.
     pub segment_syncs: u64,
-    /// Reads answered from memory.
+    /// Reads served from the tail cache.
     pub cache_reads: u64,
-    /// Reads that went to a segment file or to what was read ahead.
+    /// Reads served from a segment file or from read-ahead.
     pub cold_reads: u64,
-    /// Bytes that were read from segment files for readers, ahead of them or not.
+    /// Bytes read from segment files for cold reads, including read-ahead.
     pub cold_read_bytes: u64,
-    /// Cold data in memory or on its way there. Bytes.
+    /// Cold data that is in memory or being read.
     pub read_ahead_bytes: usize,
-    /// Cold reads that found what they wanted in memory.
+    /// Cold reads served from memory.
     pub read_ahead_hits: u64,
-    /// Bytes that were read ahead and dropped before anybody wanted them.
+    /// Bytes that were read ahead and evicted unread.
     pub read_ahead_wasted_bytes: u64,
     /// Logs that lack records or have a corrupt segment.
     pub damaged_partitions: usize,
-    /// Verified by scrubbing. Bytes.
+    /// Bytes verified by scrubbing.
     pub scrubbed_bytes: u64,
     /// Segments that repair has rewritten.
     pub repaired_segments: u64,
-    /// Passes of compaction completed.
+    /// Completed compaction passes.
     pub cleaner_runs: u64,
     /// Bytes of batches that compaction has read.
     pub cleaner_read_bytes: u64,
     /// Bytes of batches that compaction has written.
     pub cleaner_written_bytes: u64,
-    /// The dirty share of the compacted log where it is largest. 0 to 1.
+    /// The highest dirty ratio of any compacted log, from 0 to 1.
     pub max_dirty_ratio: f64,
-    /// Time since compaction last looked for work, or since the store was opened. Milliseconds.
+    /// The time since compaction last checked for work, or since the store was opened.
     pub ms_since_cleaner_look: i64,
-    /// Logs that compaction leaves alone because they are damaged.
+    /// Logs that compaction skips because they are damaged.
     pub uncleanable_partitions: usize,
-    /// Whether data is refused because the file system is short of space.
+    /// Whether appends are rejected because the file system is low on space.
     pub is_low_on_space: bool,
-    /// Free space of the file system when it was last looked at. Bytes.
+    /// The free space of the file system at the last measurement.
     pub free_bytes: u64,
-    /// Space that preallocated segments and spare files hold without records. Bytes.
+    /// Space that preallocated segments and spare files hold without records.
     pub reserved_bytes: u64,
-    /// Share of the journal, grown to its full size, that holds data which segments do not have yet. 0 to 1.
+    /// The fraction of the journal's maximum size that holds unflushed data, from 0 to 1.
     pub journal_used_ratio: f64,
 }

@@ -1,7 +1,8 @@
-//! What the shards on one disk share, because the background I/O of each delays the commits of all.
+//! The limits that the shards on one disk share, because the background I/O of each delays the commits of
+//! all.
 //!
-//! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of journal space or
-//! closes, so a stalled shard cannot stop the others.
+//! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of
+//! journal space or closes, so a stalled shard cannot stop the others.
 
 use super::reservations::VolumeReservations;
 use crate::{
@@ -14,7 +15,8 @@ use std::sync::{
 };
 use tokio::sync::Semaphore;
 
-/// The background reads, and writes, that one shard may have in flight beside commits when the window has size 1.
+/// The bytes of background reads, and of writes, that one shard may have in flight during commits when the
+/// window has size 1.
 pub(super) const WINDOW_BYTES_MIN: usize = 256 << 10;
 /// Enough to keep a disk busy.
 pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
@@ -22,11 +24,13 @@ pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
 /// The limits of one disk.
 #[derive(Debug)]
 pub struct Device {
-    /// Whether the permits apply. A shard that has the disk to itself needs none, unless a limit is configured.
+    /// Whether the permits apply. A shard that has the disk to itself needs none, unless a limit is
+    /// configured.
     pub(super) uses_permits: bool,
-    /// The shards whose commits are frequent at present.
+    /// The number of shards that currently commit frequently.
     committing_shards: AtomicUsize,
-    /// What all shards have yet to write to segments, as of their last measurement of the free space.
+    /// The bytes that all shards have yet to write to segments, as of their last measurement of the free
+    /// space.
     unflushed_bytes: AtomicU64,
     pub(super) reservations: Arc<VolumeReservations>,
     /// Multiplies the limits on background I/O, unless they are configured.
@@ -43,8 +47,8 @@ pub struct Device {
 }
 
 impl Device {
-    /// For a disk that `shards` shards use. Without `limit_bytes`, the limits grow with the square root of that number: larger machines have disks that
-    /// need deeper queues.
+    /// Creates the limits for a disk with `shards` shards. Without `limit_bytes`, they grow with the square
+    /// root of that number: larger machines have disks that need deeper queues.
     pub fn new(shards: usize, limit_bytes: Option<usize>) -> Self {
         let bytes = limit_bytes
             .unwrap_or(WINDOW_BYTES_MIN * shards.isqrt())
@@ -63,7 +67,7 @@ impl Device {
         }
     }
 
-    /// For the journals on this disk, if they use direct I/O.
+    /// The pipelining mode for the journals on this disk, if they use direct I/O.
     pub fn pipelining(&self) -> Pipelining {
         Pipelining::Adaptive(Arc::clone(&self.commits))
     }
@@ -79,7 +83,7 @@ impl Device {
         self.committing_shards.load(Relaxed) > 0
     }
 
-    /// A shard has started or stopped committing frequently.
+    /// Records that a shard has started or stopped committing frequently.
     pub(super) fn committing_changed(&self, is_committing: bool) {
         match is_committing {
             true => self.committing_shards.fetch_add(1, Relaxed),

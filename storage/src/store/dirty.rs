@@ -1,4 +1,4 @@
-//! The logs whose changes the checkpoints lack, oldest change first. Pure.
+//! The queue of logs with changes that are not checkpointed, oldest change first. Performs no I/O.
 
 use crate::{clock::MonotonicMs, store::cache::LogIndex};
 use std::collections::VecDeque;
@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DirtyLog {
     pub index: LogIndex,
-    /// None of them is in an earlier commit.
+    /// A lower bound on the commit of the oldest change.
     pub from_commit: u64,
-    /// About when the oldest was made.
+    /// The approximate time of the oldest change.
     pub since_ms: MonotonicMs,
-    /// It had no files when it was added, and the flusher has not created them.
+    /// Whether the log had no files when it was added, and the flusher has not created them since.
     pub is_new: bool,
 }
 
@@ -32,7 +32,7 @@ impl DirtyLogs {
         self.0.make_contiguous().sort_by_key(|log| log.from_commit);
     }
 
-    /// Takes out up to `count` logs with the oldest changes.
+    /// Removes and returns up to `count` logs with the oldest changes.
     pub fn take_oldest(&mut self, count: usize) -> Vec<DirtyLog> {
         self.0.drain(..count.min(self.0.len())).collect()
     }
@@ -52,7 +52,7 @@ impl DirtyLogs {
         self.0.iter_mut().for_each(|log| log.is_new &= logs.binary_search(&log.index).is_err());
     }
 
-    /// The newest commit, `up_to` at most, that none of the logs needs.
+    /// The newest commit, at most `up_to`, that no dirty log needs.
     pub fn unneeded_up_to(&self, up_to: u64) -> u64 {
         self.oldest().map_or(up_to, |log| up_to.min(log.from_commit.saturating_sub(1)))
     }

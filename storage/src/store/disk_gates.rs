@@ -1,9 +1,10 @@
-//! How much may be under way to the disk, or from it, beside commits. A commit's write, and the sync behind it, wait for whatever the disk was given before.
+//! Limits on a shard's background I/O. A commit's write and its sync queue behind all I/O that was submitted
+//! earlier.
 //!
-//! A commit is up to three operations of the disk, one after the other: the write, the file's inode (a file system
-//! without a journal writes it again whenever its clock has ticked), and the flush. Linux's `mq-deadline` lets reads go
-//! before each of them. To be behind a single read of 256 KiB still doubles the latency of a commit; no program on such
-//! a disk avoids that.
+//! A commit is up to three sequential disk operations: the write, the file's inode (a file system without a
+//! journal rewrites it whenever its clock has ticked), and the flush. Linux's `mq-deadline` scheduler lets
+//! reads overtake each of them. Queueing behind a single read of 256 KiB still doubles the latency of a
+//! commit, which is unavoidable on such a disk.
 
 use crate::{
     store::device::{Device, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
@@ -19,19 +20,19 @@ use std::{
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Segment writes in flight, at most.
+/// The limit on segment writes in flight.
 const WRITE_BYTES: usize = 3 << 20;
-/// So many commits in about a second follow each other closely.
+/// Commits count as frequent from this many per tick (about one second).
 const MANY_COMMITS: u32 = 20;
-/// After so many ticks without a permit of the [`Device`], an operation proceeds without one.
+/// After waiting this many ticks for a permit of the [`Device`], an operation proceeds without one.
 const DEVICE_TIMEOUT_TICKS: u64 = 2;
 
-/// Lets in what readers, the flusher and compaction ask of the disk.
+/// Admission control for the disk I/O of readers, the flusher and compaction.
 #[derive(Debug)]
 pub(crate) struct DiskGates {
     reads: ByteGate,
     writes: ByteGate,
-    /// Sizes both while commits are frequent.
+    /// Determines the limits of `reads` and `writes` while commits are frequent.
     window: RefCell<Sampler>,
     commits_lately: CommitsLately,
     device: Arc<Device>,
@@ -102,7 +103,7 @@ impl DiskGates {
         IoPermit { _shard: shard, _device: device }
     }
 
-    /// Waits for this shard's turn to flush many logs, at the longest until `urgent` completes.
+    /// Waits for the device's permit to flush many logs, or until `urgent` completes.
     pub async fn round(&self, urgent: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
         acquire_unless(&self.busy_device()?.rounds, 1, urgent).await
     }
@@ -125,7 +126,8 @@ impl DiskGates {
         (self.device.uses_permits && self.device.expects_commit()).then_some(&self.device)
     }
 
-    /// The store is closing or has failed, so there may be no more ticks: nothing waits for other shards from now on.
+    /// Stops all waiting for other shards. Called when the store closes or fails, after which there may be no
+    /// more ticks.
     pub fn close(&self) {
         self.is_closed.set(true);
         self.report_commits();
@@ -139,33 +141,33 @@ impl DiskGates {
         }
     }
 
-    /// The journal has begun to write a commit.
+    /// Records the start of a commit, and narrows the read limit.
     pub fn commit_began(&self) {
         self.commits_lately.note();
         self.report_commits();
         self.reads.set_limit(self.window_bytes());
     }
 
-    /// A commit is done.
+    /// Records the latency of a completed commit.
     pub fn commit_ended(&self, latency: Duration) {
         let has_queue = !self.is_pressed.get() && Arc::strong_count(&self.device.waiters) > 1;
         self.window.borrow_mut().note_commit(latency, has_queue);
         self.widen_reads();
     }
 
-    /// Whether commits follow each other closely, on any shard of the disk.
+    /// Whether any shard on the disk commits frequently.
     pub fn expects_commit(&self) -> bool {
         self.commits_lately.are_many() || self.busy_device().is_some()
     }
 
-    /// Unless the next commit is to be expected soon.
+    /// Restores the full read limit, unless another commit is expected soon.
     fn widen_reads(&self) {
         if !self.expects_commit() {
             self.reads.set_limit(WINDOW_BYTES_MAX);
         }
     }
 
-    /// To be called about every second.
+    /// Updates the commit rate, the timeouts and the limits. Call it about once per second.
     pub fn tick(&self, is_pressed: bool) {
         self.commits_lately.tick();
         self.report_commits();
@@ -175,7 +177,8 @@ impl DiskGates {
         self.limit_writes(is_pressed);
     }
 
-    /// How many bytes of segments may be written at once. `is_pressed` says that appends will soon have to wait for the flusher.
+    /// Updates and returns the limit on segment write bytes in flight. `is_under_pressure` means that appends
+    /// will soon have to wait for the flusher.
     pub fn limit_writes(&self, is_pressed: bool) -> usize {
         self.is_pressed.set(is_pressed);
         let is_gentle = self.expects_commit() && !is_pressed;
@@ -196,7 +199,7 @@ async fn acquire_unless(
     }
 }
 
-/// How many commits there were in this second and in the last one.
+/// The number of commits in the current and the previous tick.
 #[derive(Debug, Default)]
 struct CommitsLately {
     this_tick: Cell<u32>,
@@ -204,17 +207,16 @@ struct CommitsLately {
 }
 
 impl CommitsLately {
-    /// Notes a commit.
     fn note(&self) {
         self.this_tick.set(self.this_tick.get().saturating_add(1));
     }
 
-    /// To be called about every second.
+    /// Starts a new interval. Call it about once per second.
     fn tick(&self) {
         self.last_tick.set(self.this_tick.take());
     }
 
-    /// Whether the next commit is to be expected soon.
+    /// Whether commits are frequent enough to expect another one soon.
     fn are_many(&self) -> bool {
         self.this_tick.get().max(self.last_tick.get()) >= MANY_COMMITS
     }
@@ -240,7 +242,7 @@ mod tests {
         let mut second = pin!(other.read(WINDOW_BYTES_MIN));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
-        let _second = second.now_or_never().expect("it is its turn");
+        let _second = second.now_or_never().expect("the first read released its permit");
         assert!(one.read(1).now_or_never().is_none());
         (0..2).for_each(|_| committing.tick(false));
         assert!(one.read(1).now_or_never().is_some());
@@ -300,10 +302,10 @@ mod tests {
         (1..MANY_COMMITS).for_each(|_| lately.note());
         assert!(!lately.are_many());
         lately.note();
-        assert!(lately.are_many(), "at once, not with the next second");
+        assert!(lately.are_many(), "immediately, not at the next tick");
         lately.tick();
         lately.note();
-        assert!(lately.are_many(), "there were many in the last second");
+        assert!(lately.are_many(), "the previous tick had many commits");
         lately.tick();
         assert!(!lately.are_many());
     }

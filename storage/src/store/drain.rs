@@ -1,7 +1,8 @@
 //! Copies the spans of [retained](crate::retained) files to their segments, and deletes the files.
 //!
-//! The oldest file is drained whenever the disk has nothing else to do. One that is overdue, because it holds deleted records or is old, is drained
-//! under load too. A log's own spans are drained before its files are replaced or leave the store.
+//! The oldest file is drained whenever the disk has spare bandwidth. An overdue file, which holds deleted
+//! records or is old, is drained under load too. A log's own spans are drained before its files are replaced
+//! or leave the store.
 
 use std::io;
 use std::ops::Range;
@@ -40,7 +41,7 @@ pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
     try_join(drain, delete).await.map(drop).inspect_err(|error| shared.fail(error))
 }
 
-/// Works on each file that `next` returns. On a full disk it waits for the next tick.
+/// Runs `work` on each file that `next` returns. On a full disk, waits for the next tick.
 async fn repeat<D: Disk>(
     shared: &Shared<D>,
     next: impl Fn() -> Option<FileNumber>,
@@ -60,7 +61,8 @@ async fn repeat<D: Disk>(
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Copies everything in retained files to segments. For tests and tools; the store does it by itself when the disk has spare bandwidth.
+    /// Copies everything in retained files to segments. For tests and tools; the store does so automatically
+    /// when the disk has spare bandwidth.
     ///
     /// # Errors
     /// The disk fails or is full.
@@ -102,11 +104,11 @@ impl Checksums {
     }
 }
 
-/// Where a span is copied to.
+/// The destination of a span copy.
 pub(super) enum Target<'a, D: Disk> {
-    /// A log of the store, which may be written to meanwhile.
+    /// A log of the store, which may be written to concurrently.
     Log(&'a LogInner<D>),
-    /// A partition's directory that nobody uses.
+    /// A partition directory that is not in use.
     Directory(&'a Path),
 }
 
@@ -130,8 +132,8 @@ impl<D: Disk> Shared<D> {
             .find(|file| self.has_all_logs(*file))
     }
 
-    /// A copy takes space until its file is deleted. It may use the reserve, and so get producers rejected, only if it
-    /// frees much space, cannot wait, or they are rejected anyway.
+    /// A copy takes extra space until its retained file is deleted. It may use the reserve, and so cause
+    /// producers to be rejected, only if it frees much space, is overdue, or producers are already rejected.
     fn has_space_to_drain(&self, file: &FileUse) -> bool {
         let reserve = self.config.low_space_bytes;
         let may_use_reserve = file.is_mostly_dead()
@@ -141,7 +143,7 @@ impl<D: Disk> Shared<D> {
         self.free_bytes.get() >= file.live_bytes + kept_free
     }
 
-    /// For spans that have to be copied now. They may use half of the reserve.
+    /// Checks the free space for spans that must be copied immediately. They may use half of the reserve.
     pub(super) async fn check_space_to_drain(&self, bytes: u64) -> Result<(), StorageError> {
         let data_dir = &self.config.data_dir;
         if self.disk.free_space(data_dir).await? >= bytes + self.config.low_space_bytes / 2 {
@@ -171,7 +173,7 @@ impl<D: Disk> Shared<D> {
         self.retained.table().spans_in(file).iter().all(|(id, _)| self.by_id.borrow().contains_key(id))
     }
 
-    /// Gives up between two spans if `may_continue` says so.
+    /// Copies all spans of a file. Stops between two spans if `may_continue` returns false.
     async fn drain_file(
         &self,
         file: FileNumber,
@@ -179,7 +181,7 @@ impl<D: Disk> Shared<D> {
     ) -> Result<(), StorageError> {
         let (spans, access) = (self.retained.table().spans_in(file), self.retained.access_for_copying(file));
         for (id, span) in spans {
-            // The flusher goes first: if it fell behind, it would retain more than this frees.
+            // The flusher has priority: if it fell behind, it would retain more than this frees.
             let may_write =
                 || self.is_over() || !self.needs_flush() || !may_continue() || self.is_overdue(file);
             self.retained.changed.wait_until(may_write).await;
@@ -190,7 +192,8 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Copies a span and syncs the segment, unless the span ends meanwhile. If that loses any bytes, the retained file is kept in `strays/`.
+    /// Copies a span and syncs the segment, unless the span ends meanwhile. If that loses any bytes, the
+    /// retained file is kept in `strays/`.
     pub(super) async fn copy_span(
         &self,
         retained: &Retained<D>,
@@ -203,7 +206,7 @@ impl<D: Disk> Shared<D> {
             Target::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
             Target::Directory(directory) => (None, Some(directory.to_owned())),
         };
-        // A truncation may shorten it.
+        // A concurrent truncation may shorten the span.
         let current = || retained.table().spans(id, span.start..span.end()).find(|it| it.file == span.file);
         let opened = match directory {
             Some(directory) => Some(
@@ -279,7 +282,8 @@ impl<D: Disk> Shared<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Copies the log's spans that overlap `places` to their segments. The caller must not have the log for writing.
+    /// Copies the log's spans that overlap `positions` to their segments. The caller must not hold the log's
+    /// write lock.
     pub(crate) async fn drain(&self, places: Range<Place>) -> Result<(), StorageError> {
         self.drain_to(places, Target::Log(self)).await
     }
@@ -298,7 +302,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the retained files in `strays/` instead.
+    /// Like [`drain`](Self::drain), for a log that is about to be set aside. On a full disk, it keeps the
+    /// retained files in `strays/` instead.
     pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
         match self.drain(Place::MIN..Place::MAX).await {
             Err(error) if error.is_out_of_space() => {
@@ -309,7 +314,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// The same during recovery, when nothing else writes to the log, and its state may not know its directory.
+    /// Like `preserve_spans`, during recovery, when nothing else writes to the log and its state may not
+    /// record its directory yet.
     pub(crate) async fn preserve_spans_at_start(&self, places: Range<Place>) -> Result<(), StorageError> {
         let (shared, directory) = (&self.shared, self.directory());
         if !shared.retained.table().has_spans(self.id, places.clone()) {

@@ -1,11 +1,14 @@
-//! The flusher: brings what the journal holds into segment files, so that journal files and memory can be used again.
+//! The flusher, which copies journaled batches to segments so that journal files and cache memory can be
+//! reused.
 //!
-//! One round takes what is durable at its start, or the older part of that if there is much: writes and syncs the segments of the partitions concerned (a bounded number at once),
-//! makes the checkpoint durable, and only then releases the journal and unpins the cache. Rounds run when the ring or the cache fills up, or when
-//! data has waited for long.
+//! A round covers the commits that are durable at its start, or the oldest of them if there are many. It
+//! writes and syncs the affected segments with bounded concurrency, makes the checkpoint durable, and only
+//! then releases the journal and unpins the cache. Rounds run when the ring or the cache fills up, or when
+//! data has waited too long.
 //!
-//! With thousands of logs, a round takes only those with the oldest changes, and releases the commits that no other log needs. The rounds thus go
-//! through the logs in turn, no faster than the room is needed, and a small batch waits in the journal until others of its log have joined it.
+//! With thousands of logs, a round takes only those with the oldest changes, and releases the commits that no
+//! other log needs. Rounds thus cycle through the logs no faster than the space is needed, and the small
+//! batches of a log accumulate in the journal.
 
 use crate::{
     clock::MonotonicMs,
@@ -25,18 +28,20 @@ use crate::{
 use futures::{StreamExt, stream};
 use std::rc::Rc;
 
-/// A round takes at least so many bytes for each log that it has to sync.
+/// A round covers at least this many bytes per log that it has to sync.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
-/// With more logs than a round takes, rounds begin at this share of the room.
+/// The utilization at which rounds start if more logs are dirty than fit in one round.
 pub(super) const MANY_LOGS_FROM: f64 = 1.0 / 3.0;
-/// The same for logs that have no files yet: creating them takes longer than a flush.
+/// Replaces `MANY_LOGS_THRESHOLD` for logs that have no files yet: creating the files takes longer than a
+/// flush.
 const NEW_LOGS_FROM: f64 = 0.05;
 /// A log without files counts as this many in a round: a commit waits behind the sync of all its new inodes.
 const NEW_LOG_WEIGHT: usize = 4;
-/// Partitions that are written and synced at the same time.
+/// The number of partitions that are written and synced concurrently.
 pub(super) const PARTITIONS_AT_ONCE: usize = 32;
 
-/// Flushes whenever that is needed, until the store is closed. An error is final: what is pending can not be brought to safety.
+/// Runs flush rounds as needed until the store is closed. An error is fatal: pending data cannot be made
+/// durable in segments.
 pub(crate) async fn run<D: Disk>(
     shared: Rc<Shared<D>>,
     checkpoints: Rc<CheckpointLog<D>>,
@@ -50,7 +55,8 @@ pub(crate) async fn run<D: Disk>(
         if !shared.is_over() && !shared.needs_flush() {
             continue;
         }
-        // Shards take turns with many logs: a commit would otherwise wait behind the new inodes and the syncs of all of them.
+        // Only one shard at a time flushes many logs: a commit would otherwise wait behind the new inodes and
+        // the syncs of all shards.
         let has_many =
             shared.dirty.borrow().len() >= shared.config.sync_together_from && !shared.is_retaining();
         let urgent = shared.flush_wanted.wait_until(|| shared.is_over() || shared.is_pressed());
@@ -77,7 +83,7 @@ pub(crate) async fn run<D: Disk>(
 }
 
 impl<D: Disk> Shared<D> {
-    /// Whether the flusher should run although nobody is waiting for room yet.
+    /// Whether a flush round is due, which it normally is before any append has to wait.
     pub fn needs_flush(&self) -> bool {
         if self.durable.get() <= self.released.get() || self.switches.flush_blocked.get() {
             return false;
@@ -108,8 +114,8 @@ impl<D: Disk> Shared<D> {
         if creates_many { round_logs.div_ceil(NEW_LOG_WEIGHT) } else { round_logs }
     }
 
-    /// Up to where the flusher's next round goes: about a journal file's worth, so that room is given back every now and then and not all at once; but
-    /// more where many logs share it, because each has to be synced.
+    /// The last commit of the next round. A round covers about one journal file, so that space is released
+    /// gradually, but more if many logs are dirty, because each needs a sync.
     fn next_round_end(&self) -> u64 {
         let for_syncs = self.dirty.borrow().len() * ROUND_BYTES_PER_LOG;
         let bytes = (self.config.journal.file_bytes as usize).max(for_syncs);
@@ -117,10 +123,10 @@ impl<D: Disk> Shared<D> {
     }
 }
 
-/// What a round does.
+/// The kind of a flush round.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Round {
-    /// Copies what is durable of commits up to `up_to`, for at most `logs_max` logs.
+    /// Copies the durable commits up to `up_to`, for at most `logs_max` logs.
     Copy { up_to: u64, logs_max: usize },
     /// [Retains](super::retain) the oldest journal file, and copies what cannot stay in it.
     Retain,
@@ -176,14 +182,14 @@ pub(crate) async fn flush_round<D: Disk>(
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Brings what is durable of this log alone into its segments before the flusher's turn comes: a rule that goes by segments has something due there.
-    /// Where there is no space for it, it stays in the journal.
+    /// Flushes the durable batches of this log ahead of the next round, for callers that operate on segments,
+    /// such as retention. On a full disk the batches stay in the journal.
     pub(crate) async fn flush_early(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let _lock = shared.maintenance.lock().await;
         shared.check_healthy()?;
         if shared.switches.closing.get() {
-            // All logs are flushed then, and nothing may come to the segments behind that.
+            // Shutdown flushes all logs, and nothing may be written to the segments after that.
             return Ok(());
         }
         match self.flush(shared.durable.get()).await {
@@ -193,7 +199,7 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-/// Writes and syncs what these logs hold of commits up to `up_to`.
+/// Writes and syncs the batches of `logs` in the commits up to `up_to`.
 pub(crate) async fn flush_log_set<D: Disk>(
     shared: &Rc<Shared<D>>,
     logs: &[LogIndex],
@@ -204,8 +210,8 @@ pub(crate) async fn flush_log_set<D: Disk>(
     for_each(&alone, shared.config.logs_at_once(PARTITIONS_AT_ONCE), async |log| log.flush(up_to).await).await
 }
 
-/// Does something with all these logs, `at_once` of them at a time. All are brought to an end before a failure is reported: nothing writes to files behind the
-/// caller's back. Of several failures it is one that does not pass, if there is one.
+/// Runs `work` on all `logs`, `concurrency` at a time. All calls complete before an error is returned, so
+/// that no write outlives this function. A fatal error takes precedence over a full disk.
 pub(super) async fn for_each<D: Disk>(
     logs: &[Rc<LogInner<D>>],
     at_once: usize,
@@ -221,7 +227,7 @@ pub(super) async fn for_each<D: Disk>(
     outcome
 }
 
-/// Makes durable what the segments of these logs hold. They have been synced.
+/// Writes a checkpoint of `logs`, whose segments must be synced.
 pub(crate) async fn checkpoint_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &CheckpointLog<D>,
@@ -243,8 +249,9 @@ fn checkpoint_of<D: Disk>(shared: &Shared<D>, logs: &[LogIndex]) -> RecordBuilde
     record
 }
 
-/// Logs that have changed in commits after those that the round has finished stay in the list: the checkpoint does not know of that, also if
-/// it is only a new log start, or if somebody else has written the batches to the segment.
+/// Requeues the logs that changed after commit `flushed_up_to`, or all of them if the round failed. The
+/// checkpoint lacks those changes, even if they only move the log start offset, or another task has written
+/// the batches to the segment.
 fn keep_dirty<D: Disk>(
     shared: &Shared<D>,
     taken: Vec<DirtyLog>,

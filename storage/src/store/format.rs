@@ -1,4 +1,4 @@
-//! The format version of a store, and what keeps older releases from misreading it.
+//! The format version of a store, and the guard that keeps older releases from misreading it.
 
 use crate::{
     data_dir::FormatVersion, disk::Disk, error::StorageError, journal::CommitSeq, store::ShardStore,
@@ -10,7 +10,8 @@ impl<D: Disk> ShardStore<D> {
         self.shared.format_version.get()
     }
 
-    /// The data directory has this format version now. Checkpoints all logs in it, so that idle ones get a list of their segments too.
+    /// Switches to the data directory's new format version. Checkpoints all logs in that format, so that idle
+    /// logs also get a list of their segments.
     ///
     /// # Errors
     /// The disk fails. If it is only full, the next flush writes the checkpoints.
@@ -38,8 +39,8 @@ impl<D: Disk> ShardStore<D> {
 
     /// Keeps release 0.1.0 from opening the store, which is about to get transactions or recycled segments.
     ///
-    /// Release 0.2.0 wrote both without raising the format version, and must still be able to open the store. The checkpoints therefore get an
-    /// entry that 0.1.0 rejects and 0.2.0 ignores.
+    /// Release 0.2.0 wrote both without raising the format version, and must still be able to open the store.
+    /// The checkpoints therefore get an entry that 0.1.0 rejects and 0.2.0 ignores.
     ///
     /// # Errors
     /// The checkpoints cannot be written.

@@ -1,4 +1,4 @@
-//! What recovery needs to know about the journal before it opens a partition's segments.
+//! A summary of the journal, which recovery needs before it opens a partition's segments.
 
 use crate::{
     disk::Disk,
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The last large batch and the last deletion of each partition, among the commits that will be replayed.
 #[derive(Debug, Default)]
 pub(crate) struct JournalSummary {
-    /// The commit that names the batch, and the batch's end offset.
+    /// The commit that references the batch, and the batch's end offset.
     large_batches: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
     deletions: BTreeMap<TopicIdPartition, CommitSeq>,
     beginnings: BTreeSet<TopicIdPartition>,
@@ -24,8 +24,9 @@ pub(crate) struct JournalSummary {
 pub(crate) struct Deletion {
     /// Entries up to this commit belong to the deleted log.
     pub commit: CommitSeq,
-    /// A later commit names a large batch. The deletion was therefore completed, the directory and the checkpoint belong to the new
-    /// log, and the journal alone cannot restore it. Otherwise they may belong to either log, and the journal holds all of the new one.
+    /// Whether a later commit references a large batch. If so, the deletion was completed, the directory and
+    /// the checkpoint belong to the new log, and the journal alone cannot restore it. Otherwise they may
+    /// belong to either log, and the journal holds all of the new one.
     pub keeps_files: bool,
 }
 
@@ -44,7 +45,8 @@ impl JournalSummary {
         summary
     }
 
-    /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if commits are lost.
+    /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if
+    /// commits are lost.
     pub fn proven_end(&self, id: &TopicIdPartition, checkpoint: &PartitionCheckpoint) -> Option<Offset> {
         let named = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
         (!self.is_damaged).then(|| named.map_or(checkpoint.flushed_end, |(_, end)| *end))
@@ -55,7 +57,7 @@ impl JournalSummary {
         self.end_offsets.get(id).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Whether the journal holds or names every batch of a log, from offset 0 on.
+    /// Whether the journal holds or references every batch of a log, from offset 0 on.
     pub fn has_whole_log(&self, id: &TopicIdPartition) -> bool {
         !self.is_damaged && self.beginnings.contains(id)
     }

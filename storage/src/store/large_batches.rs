@@ -1,28 +1,36 @@
-//! Large batches are written once: straight to their segment. The journal holds only their offsets and checksum.
+//! Direct writes of large batches, which go to their segment only. The journal holds just their offsets and
+//! checksum.
 //!
-//! A batch from [`StoreConfig::large_batch_bytes`](crate::store::StoreConfig) on is copied into a buffer of its own, laid out as the segment's
-//! blocks will be, and an entry that names it goes into the commit that is gathering. That commit is *held*: the journal does not write it before
-//! the batch is in the segment and durable there, so an entry that is found at a start always has its batch, and an acknowledgement means
-//! what it always means. Later appends gather in later commits meanwhile.
+//! A batch of at least [`StoreConfig::large_batch_bytes`](crate::store::StoreConfig) is copied into its own
+//! buffer, aligned as in the segment's blocks, and an entry that references it is added to the open commit.
+//! That commit is *held*: the journal does not write it until the batch is durable in the segment. So every
+//! entry that recovery finds has its batch, and acknowledgements keep their usual guarantee. Later appends
+//! accumulate in later commits meanwhile.
 //!
-//! Batches of one log are written in order, with O_DSYNC, by one task at a time; whatever of the log is only in the journal before them goes along. So all
-//! of a segment below such a batch is durable, and the recovery of the segment's tail, which goes from batch to batch, always comes to it. Different logs
-//! write at the same time.
+//! The batches of one log are written in order, with O_DSYNC, by one task at a time, together with any
+//! earlier batches of the log that are only in the journal. So everything before such a batch is durable in
+//! the segment, and recovery, which scans the segment's tail batch by batch, always reaches it. Different
+//! logs are written concurrently.
 //!
-//! Where that cannot be done at once (no segment yet, one that is to be closed, no space reserved in it) the batch goes into the journal as any other, and
-//! the log is prepared for the next one. A batch that no journal file can hold is refused instead, and the log is prepared for that very one, which has to come again. Where the disk is full while a commit waits, it goes on waiting until there is space. Nothing but speed depends on the planned place: if it turns out to be another one the bytes are copied there.
+//! If the segment is not ready (it does not exist, is due to roll, or has no reserved space), the batch goes
+//! through the journal, and the log is prepared for the next one. A batch that no journal file can hold is
+//! rejected instead, and the log is prepared for its retry. If the disk is full, a held commit waits until
+//! there is space. The predicted segment position affects only speed: if it turns out wrong, the bytes are
+//! copied.
 //!
-//! Under load, the small batches of a [busy](crate::partition::backlog) log take the same path with [`JournalBypass::Always`](super::JournalBypass). They wait until the
-//! previous commit is durable, and are then copied into one write per log: group commit for segments.
+//! Under load, the small batches of a [busy](crate::partition::backlog) log take the same path with
+//! [`JournalBypass::Always`](super::JournalBypass). They wait until the previous commit is durable, and are
+//! then copied into one write per log: group commit for segments.
 //!
-//! Batches of compacted topics always go through the journal, and so do all batches with [`Durability::Write`](crate::journal::Durability::Write).
+//! Batches of compacted topics always go through the journal, and so do all batches with
+//! [`Durability::Write`](crate::journal::Durability::Write).
 //!
-//! The limit is the file system. A new segment is new space: its blocks are reserved, but with each sync the file system
-//! has to note that something is there now. Such writes are about 0.6 times as fast as overwriting, which is what a
-//! journal does, and a [recycled](crate::partition::recycle) segment.
+//! The file system limits the throughput. The blocks of a new segment are preallocated, but each sync must
+//! record that they now hold data. Such writes are about 0.6 times as fast as overwrites, as in the journal
+//! or a [recycled](crate::partition::recycle) segment.
 //!
-//! Tried, and slower: commits that name at most 1 MiB of such batches, so that early ones do not wait for late ones;
-//! and ordinary writes with a sync of their own instead of O_DSYNC.
+//! Two alternatives are slower: limiting a commit to 1 MiB of such batches, so that early ones do not wait
+//! for late ones, and using a write and a separate sync instead of O_DSYNC.
 
 use crate::{
     disk::{Disk, Packer},
@@ -43,27 +51,27 @@ use std::{
     task::Poll,
 };
 
-/// Bytes of durable writes under way at once.
+/// The limit on O_DSYNC writes in flight.
 const DURABLE_BYTES_IN_FLIGHT: usize = 8 << 20;
 
-/// Logs that are written at once.
+/// The maximum number of logs that are written concurrently.
 const WRITERS_MAX: usize = 64;
 
-/// The size of a buffer that the small batches of busy logs share, if the cache holds at least [`PACKS_PER_CACHE_MIN`] of them. A buffer for each
-/// batch would fragment the heap.
+/// The size of a buffer that the small batches of busy logs share, if the cache holds at least
+/// [`PACKS_PER_CACHE_MIN`] of them. A buffer for each batch would fragment the heap.
 const PACK_BYTES: usize = 512 << 10;
 const PACKS_PER_CACHE_MIN: usize = 32;
 
-/// Logs that somebody has to write for.
+/// The queue of logs with pending direct writes.
 #[derive(Debug)]
 pub(crate) struct LargeBatchQueue {
     logs: RefCell<Vec<LogIndex>>,
     wanted: Notify,
-    /// Logs whose large batches wait for space on the disk, and commits for them.
+    /// The number of logs whose large batches are waiting for disk space, and so are blocking commits.
     pub awaiting_space: Cell<usize>,
-    /// Bounds what is under way at once.
+    /// Limits the bytes in flight.
     pub gate: ByteGate,
-    /// Bounds the logs that are written at once, and so their open files.
+    /// Limits the logs that are written concurrently, and so their open files.
     pub writers: ByteGate,
     packer: RefCell<Packer>,
 }
@@ -80,19 +88,19 @@ impl LargeBatchQueue {
         }
     }
 
-    /// Copies a small batch behind the previous one. `patch` edits the copy.
+    /// Copies a small batch into the shared buffer, after the previous one. `patch` edits the copy.
     pub fn pack(&self, disk: &impl Disk, batch: &[u8], patch: impl FnOnce(&mut [u8])) -> BypassedBatch {
         let (batch, skipped_bytes) = self.packer.borrow_mut().copy(disk, batch, patch);
         BypassedBatch::Packed { batch, skipped_bytes }
     }
 
-    /// Has the large batches of a log written.
+    /// Schedules the write of a log's large batches.
     pub fn push(&self, log: LogIndex) {
         self.logs.borrow_mut().push(log);
         self.wake();
     }
 
-    /// Wakes [`run`], which looks whether it is over.
+    /// Wakes [`run`] to check for work or shutdown.
     pub fn wake(&self) {
         self.wanted.notify_all();
     }
@@ -103,8 +111,8 @@ impl LargeBatchQueue {
     }
 }
 
-/// Writes large batches of all logs as they come, until the store is closed. An error is final: commits wait for what cannot be written. A full disk is one only
-/// if the store is closed meanwhile.
+/// Writes the queued large batches of all logs until the store is closed. An error is fatal, because commits
+/// are waiting for the write. A full disk is an error only if the store is closed during the wait.
 pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
     let mut running = FuturesUnordered::new();
     loop {

@@ -1,9 +1,10 @@
-//! Which shards the data directory belongs to: their number may change between two starts.
+//! The shard layout of a data directory, and migration to another number of shards.
 //!
-//! Journals and checkpoints lie in `shards/<generation>/<shard>/`; the file `layout` names the generation that counts and its number of shards. When
-//! a store is opened with another number, every shard reads the old generation (and changes nothing in it), brings all that is its own into
-//! segments, and sets up its part of the next generation. Once all shards are done the layout file is replaced, which is the moment of change:
-//! before it a restart begins anew from the old generation, after it the old one is removed.
+//! Journals and checkpoints are in `shards/<generation>/<shard>/`. The file `layout` names the current
+//! generation and its number of shards. When a store is opened with another number, every shard reads the old
+//! generation without modifying it, flushes its own partitions to segments, and sets up its part of the next
+//! generation. Once all shards are done the layout file is replaced, which is the commit point: before it a
+//! restart repeats the migration, and after it the old generation is removed.
 
 use crate::{
     disk::{BLOCK, DELETED_ENDING, Disk, DiskFile, OpenMode},
@@ -28,7 +29,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The layout that counts. `None` in a new data directory.
+    /// Reads the current layout. `None` in a new data directory.
     pub async fn read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = data_dir.join(FILE_NAME);
         let file = match disk.open(&path, OpenMode::READ).await {
@@ -48,7 +49,7 @@ impl Layout {
         }
     }
 
-    /// Makes this the layout that counts, durably.
+    /// Durably makes this the current layout.
     pub async fn write<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         write_file(disk, &data_dir.join(FILE_NAME), self.text().as_bytes()).await
     }
@@ -57,7 +58,7 @@ impl Layout {
         format!("version: 1\ngeneration: {}\nshards: {}\n", self.generation, self.shards)
     }
 
-    /// Where a shard of this generation keeps journal and checkpoints.
+    /// The directory with the journal and checkpoints of a shard of this generation.
     pub fn shard_dir(&self, data_dir: &Path, shard: u32) -> PathBuf {
         self.generation_dir(data_dir).join(shard.to_string())
     }
@@ -66,7 +67,8 @@ impl Layout {
         data_dir.join("shards").join(self.generation.to_string())
     }
 
-    /// Removes the generation that this one has just replaced. It is renamed first, so that a start can finish the removal.
+    /// Removes the generation that this one has just replaced. It is renamed first, so that a restart can
+    /// finish the removal.
     pub async fn remove_previous<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         assert_eq!(Self::read(disk, data_dir).await?, Some(*self), "another generation is still in use");
         let (shards, previous) = (data_dir.join("shards"), self.generation - 1);
@@ -87,8 +89,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Removes the journals that a failed migration from this generation has created. One commit in any of them keeps them all,
-    /// because then the layout file is not to be trusted.
+    /// Removes the journals that a failed migration from this generation has created. If any of them has a
+    /// commit, all are kept, because the layout file cannot be trusted then.
     pub async fn remove_abandoned<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StorageError> {
         let directory = Layout { generation: self.generation + 1, ..*self }.generation_dir(data_dir);
         let shards = match disk.list(&directory).await {
@@ -127,7 +129,8 @@ impl Layout {
     }
 }
 
-/// The name and content of the layout file, if it is missing or contradicts the directories in `shards/`. Call it before any shard runs.
+/// Returns the name and content of a replacement layout file, if the stored one is missing or contradicts the
+/// directories in `shards/`. Call it before any shard runs.
 pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, String)>> {
     fn numbered<N: FromStr>(directory: &Path) -> Vec<N> {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -151,7 +154,8 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
             ));
         }
     };
-    // A generation takes its first commit after the layout file names it. A migration would delete this one.
+    // A generation gets its first commit only after the layout file names it. A migration would delete such a
+    // newer generation.
     let is_written = |generation| {
         let layout = Layout { generation, shards: 0 };
         let shards = numbered(&layout.generation_dir(data_dir));
@@ -167,7 +171,7 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
     }
     let last = numbered::<u16>(&Layout { generation, shards: 0 }.generation_dir(data_dir)).into_iter().max();
     let found = Layout { generation, shards: last.map_or(1, |last| u32::from(last) + 1) };
-    // Older releases leave the shards of an interrupted migration in place. Those have never taken a commit.
+    // Older releases leave the shards of an interrupted migration in place. Those have no commits.
     let is_in_use = |shard| has_commits(&found.shard_dir(data_dir, shard).join("journal"));
     let is_right = stored.is_some_and(|stored| {
         stored.generation == generation && stored.shards > 0 && !(stored.shards..found.shards).any(is_in_use)
@@ -195,7 +199,7 @@ fn has_commits(journal: &Path) -> bool {
     })
 }
 
-/// Removes a directory of files and directories.
+/// Removes a directory recursively.
 pub(crate) async fn remove_tree<D: Disk>(disk: &D, dir: &Path) -> Result<(), StorageError> {
     let mut pending = vec![(dir.to_owned(), false)];
     while let Some((path, is_empty)) = pending.pop() {

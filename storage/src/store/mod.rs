@@ -1,33 +1,33 @@
-//! One shard's store: the table of its partition logs over its journal, and the loops that keep both in shape.
+//! The store of one shard: its partition logs, its journal, and the background loops that maintain them.
 //!
 //! | module | owns |
 //! |---|---|
 //! | `shard_store` | [`ShardStore`]: opening, partitions, closing |
-//! | `config` | settings, partition specs, reports, figures |
-//! | `shared` | what all logs share |
-//! | `commits` | what happens when the journal begins to write a commit, and when its sync returns |
-//! | [`cache`], `cache_demand` | the tail cache over the journal's commit buffers; how much of it readers need |
+//! | `config` | settings, partition specs, reports, statistics |
+//! | `shared` | the state that all logs share |
+//! | `commits` | handling the start and the completion of journal commits |
+//! | [`cache`], `cache_demand` | the tail cache over the journal's commit buffers; its adaptive size |
 //! | `segment_files` | open segment files and loaded indexes |
-//! | `read_ahead` | what readers of cold data will want next |
-//! | `flusher`, `dirty`, `together` | rounds of flushing; which logs are next; many logs synced with the file system as a whole |
+//! | `read_ahead` | read-ahead for sequential readers of cold data |
+//! | `flusher`, `dirty`, `group_sync` | flush rounds; the queue of dirty logs; syncing many logs with one `syncfs` |
 //! | `new_logs` | creating the files of many logs gradually |
 //! | `saturation`, `retain` | whether the disk can write each byte twice; keeping journal files if it cannot |
-//! | `drain`, `retained_recovery` | copying retained files to segments: later, and at a start |
-//! | `large_batches` | batches that are written straight to segments |
-//! | `checkpoint`, `checkpoint_log` | up to where partitions are safe in segments |
-//! | `recovery`, `journal_summary` | from checkpoints, segments and journal to logs that can be served |
-//! | `retention`, `spares` | the segments that retention lets go of; which of their files are written again |
-//! | `compaction` | which log is compacted next |
-//! | `unstable` | logs with transactions that have not ended |
+//! | `drain`, `retained_recovery` | copying retained files to segments: in the background, and at startup |
+//! | `large_batches` | batches that are written directly to segments |
+//! | `checkpoint`, `checkpoint_log` | the offsets up to which partitions are durable in segments |
+//! | `recovery`, `journal_summary` | rebuilding the logs from checkpoints, segments and the journal |
+//! | `retention`, `spares` | deleting old segments; keeping their files for recycling |
+//! | `compaction` | choosing the next log to compact |
+//! | `unstable` | logs with open transactions |
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
 //! | `producers` | expiry of producer state, and the limit on it |
 //! | `space` | free disk space, and the reserve |
 //! | `reservations` | the limit on space that is held without records, and its release |
-//! | `pacing` | how fast appends go on when there is little room |
-//! | `format` | the format version; keeping older releases out |
+//! | `pacing` | throttling appends when the journal or the cache fills up |
+//! | `format` | the format version, and the guard against older releases |
 //! | `layout` | generations of shards |
-//! | `move_out`, `move_in` | copying a log to another data directory, and taking it over there |
-//! | `moved`, `strays` | what is left of partitions that other brokers hold now, and of deleted or unknown ones |
+//! | `move_out`, `move_in` | copying a log to another data directory, and adopting it there |
+//! | `moved`, `strays` | leftover data of reassigned partitions, and of deleted or unknown ones |
 //! | `reassigned` | removed replicas of tiered partitions, until their chunks are verified |
 
 pub mod cache;

@@ -1,7 +1,8 @@
-//! A store takes over a log that was [copied](super::move_out) from another data directory.
+//! Adoption of a log that was [copied](super::move_out) from another data directory.
 //!
-//! The copy waits in `moves/<topic id>-<partition>`, whose name ends with `.partial` until it is complete and synced. The store first writes the
-//! log's checkpoint, and then renames the copy into `topics/`. A crash before the rename repeats both steps.
+//! The copy waits in `moves/<topic id>-<partition>`, whose name ends with `.partial` until it is complete and
+//! synced. The store first writes the log's checkpoint, and then renames the copy into `topics/`. A crash
+//! before the rename repeats both steps.
 
 use crate::{
     disk::{Disk, DiskFile, OpenMode},
@@ -36,9 +37,9 @@ pub(super) const HANDOVER_FILE: &str = "checkpoint";
 /// A copy in `moves/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagedLog {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Whether it had all of the log when it was finished. Only the metadata says whether it counts.
+    /// Whether the copy had the whole log when it was finished. Only the metadata decides whether it replaces
+    /// the original.
     pub is_complete: bool,
 }
 
@@ -56,7 +57,7 @@ impl StagedLog {
     }
 }
 
-/// The copies in a data directory.
+/// Lists the staged copies in a data directory.
 ///
 /// # Errors
 /// [`StorageError::Disk`].
@@ -92,12 +93,12 @@ pub async fn remove_staged<D: Disk>(
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// The disk of the store.
     pub fn disk(&self) -> &D {
         &self.shared.disk
     }
 
-    /// Gives up a copy in this store's data directory. It is set aside unless the metadata accounts for its partition: the original may be gone.
+    /// Abandons a copy in this store's data directory. It is set aside rather than deleted if its partition
+    /// is unknown to the metadata, because the original may be gone.
     ///
     /// # Errors
     /// [`StorageError::Disk`].
@@ -111,8 +112,9 @@ impl<D: Disk> ShardStore<D> {
         }
     }
 
-    /// Takes over the complete copy of a partition that this store does not have; `None` if there is no such copy. The loops of
-    /// [`run`](Self::run) are running, and a change of the number of shards is [finished](Self::finish_migration).
+    /// Adopts the complete copy of a partition that this store does not have; `None` if there is no such
+    /// copy. The loops of [`run`](Self::run) must be running, and any change of the number of shards must be
+    /// [finished](Self::finish_migration).
     ///
     /// # Errors
     /// A failing disk. Nothing is lost, and the next start tries again.
@@ -129,7 +131,7 @@ impl<D: Disk> ShardStore<D> {
         let _lock = shared.maintenance.lock().await;
         let index = shared.reserve_log_index();
         let log = Rc::new(LogInner::new(shared, spec, index));
-        // What the journal holds of an earlier stay of the partition in this directory must not be replayed.
+        // Journal entries from an earlier replica of the partition in this directory must not be replayed.
         let journal_from = shared.durable.get();
         let checkpoint = read_handover(&shared.disk, &staged, &id).await?;
         let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });

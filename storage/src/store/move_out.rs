@@ -1,7 +1,8 @@
-//! Copies a log to another data directory, where a store [takes it over](super::move_in).
+//! Copies a log to another data directory, where a store [adopts it](super::move_in).
 //!
-//! Each pass copies what has changed since the last one while the log stays in use. Retention, compaction and truncation are not paused: a file that
-//! they have changed is copied again. The last pass runs on the sealed and flushed log.
+//! Each pass copies what has changed since the last one while the log stays in use. Retention, compaction and
+//! truncation are not paused: a file that they have changed is copied again. The last pass runs on the sealed
+//! and flushed log.
 
 use crate::{
     disk::{BLOCK, Disk, DiskFile, OpenMode, block_align},
@@ -27,22 +28,20 @@ use std::{
     rc::Rc,
 };
 
-/// Size of one read and write. Bytes.
+/// The size of each read and write.
 const PIECE_BYTES: u64 = 256 << 10;
 
 /// Why a log cannot be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// It is deleted, offline or damaged, or has records set aside.
+    /// The log is deleted, offline or damaged, or has records set aside.
     #[error("the replica is deleted or damaged")]
     Unsuitable,
-    /// The caller has ended the move.
     #[error("the move was cancelled")]
     Cancelled,
-    /// The copy would use up the space that is to stay free.
+    /// The copy would leave less than `low_space_bytes` free.
     #[error("the target directory has too little free space")]
     NoSpace,
-    /// A disk fails.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -53,7 +52,7 @@ impl From<crate::error::DiskError> for MoveError {
     }
 }
 
-/// A state of a file of the log.
+/// The state of a log file, used to detect changes between passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileState {
     /// The log's truncations and the segment's revision. While they are the same, a segment only grows.
@@ -63,11 +62,11 @@ struct FileState {
     is_segment: bool,
 }
 
-/// A copy of a log that is being made.
+/// A copy of a log in progress.
 pub struct LogMove<D: Disk> {
     log: PartitionLog<D>,
     target: PathBuf,
-    /// What the copy has, by file name.
+    /// The state in which each file was copied, by file name.
     copied: BTreeMap<String, FileState>,
 }
 
@@ -85,7 +84,8 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 impl<D: Disk> LogMove<D> {
-    /// Starts an empty copy in the data directory `target`, in place of any earlier one. It is [listed](super::staged_logs) from now on.
+    /// Starts an empty copy in the data directory `target`, in place of any earlier one. It is
+    /// [listed](super::staged_logs) from now on.
     ///
     /// # Errors
     /// See [`MoveError`].
@@ -111,8 +111,8 @@ impl<D: Disk> LogMove<D> {
         StagedLog { id: self.log.id(), is_complete }.path(&self.target)
     }
 
-    /// Copies what is durable by now, and returns the number of bytes. After each piece it calls `pace` with the size of that piece and
-    /// the bytes of segments in the copy; `false` cancels the move.
+    /// Copies the durable data that has changed, and returns the number of bytes. After each piece it calls
+    /// `pace` with the size of that piece and the segment bytes copied so far; `false` cancels the move.
     ///
     /// # Errors
     /// See [`MoveError`].
@@ -121,7 +121,8 @@ impl<D: Disk> LogMove<D> {
         self.copy_changes(&pace, false).await
     }
 
-    /// Completes the copy of the sealed log, with its producers, epochs and transactions, and makes it durable.
+    /// Completes the copy of the sealed log, with its producers, epochs and transactions, and makes it
+    /// durable.
     ///
     /// # Errors
     /// See [`MoveError`].
@@ -180,7 +181,8 @@ impl<D: Disk> LogMove<D> {
         let mut remaining: u64 = total;
         for (name, file, from) in changed {
             self.check_space(remaining).await?;
-            // If the file changes meanwhile, this state is outdated, and the next pass sees that.
+            // Mark the copy as outdated until it completes. If the file changes meanwhile, the next pass
+            // detects it.
             self.copied.insert(name.clone(), FileState { bytes: 0, modified_ms: i64::MIN, ..file });
             let paced = async |piece, end| pace(piece, done + segment_bytes(&file, end - from)).await;
             match self.copy_file(name, file, from, paced).await {
@@ -230,7 +232,8 @@ impl<D: Disk> LogMove<D> {
         Ok(files)
     }
 
-    /// Copies a file from the block boundary `from` on, and syncs it. `false` if it is missing or shorter than `file` says.
+    /// Copies a file from the block boundary `from` on, and syncs it. Returns `false` if the source is
+    /// missing or shorter than `file.bytes`.
     async fn copy_file(
         &self,
         name: &str,
@@ -267,7 +270,7 @@ impl<D: Disk> LogMove<D> {
             }
         }
         copy.truncate(file.bytes).await?;
-        // Retention uses it for segments without timestamps.
+        // Retention uses the modification time for segments without timestamps.
         disk.set_modified(&path, file.modified_ms).await?;
         if !self.log.config().planted.has(PlantedBug::MoveSwitchesBeforeSync) {
             copy.sync_data().await?;

@@ -1,7 +1,9 @@
-//! Partitions that the metadata has given to other brokers while this one was down: what journal and directories still hold of them goes when the store is open.
+//! Removal of partitions that were reassigned while this broker was down. Their journal entries and
+//! directories are discarded once the store is open.
 //!
-//! Should the partition come back one day, it begins anew: nothing of its former life may turn up in it. So the journal says first that it was deleted, and only
-//! then its directory goes. A crash in between leaves the whole of it, and the next start begins here again.
+//! If such a partition is assigned here again, it starts empty, and none of its former data may reappear. So
+//! the deletion is recorded in the journal before the directory is removed. A crash in between leaves the
+//! whole directory, and the next start repeats the removal.
 
 use crate::{
     disk::Disk,
@@ -14,12 +16,13 @@ use crate::{
 use std::{collections::BTreeMap, path::PathBuf};
 
 impl<D: Disk> ShardStore<D> {
-    /// Removes what is left of partitions that this broker does not hold any more although their topics exist. To be called once, when the loops of
-    /// [`run`](Self::run) are running and before anything is created. `is_held` says whether a directory's name is that of a partition of this broker, and
-    /// `is_of_this_shard` whose task another one is. Answers with the partitions.
+    /// Removes and returns the partitions that still exist but are no longer assigned to this broker. Call it
+    /// once, when the loops of [`run`](Self::run) are running and before any partition is created.
+    /// `is_assigned` returns whether a directory name belongs to a partition of this broker, and
+    /// `is_owned_by_shard` whether this shard is responsible for removing a partition.
     ///
     /// # Errors
-    /// [`StorageError::Disk`], [`StorageError::Journal`]: nothing may be created then.
+    /// [`StorageError::Disk`], [`StorageError::Journal`]. No partition may be created after an error.
     pub async fn remove_moved(
         &self,
         is_held: impl Fn(&str) -> bool,
@@ -43,7 +46,8 @@ impl<D: Disk> ShardStore<D> {
             match (self.shared.config.topic_status)(id) {
                 TopicStatus::Live => drop(moved.insert(id, Some(directory))),
                 TopicStatus::Tiered => {
-                    // First, because a recorded deletion would discard the directory if the partition came back.
+                    // Move the directory first, because a recorded deletion would discard it if the partition
+                    // were assigned here again.
                     self.shared.keep_reassigned(id, &directory).await?;
                     moved.insert(id, None);
                 }
@@ -53,7 +57,8 @@ impl<D: Disk> ShardStore<D> {
         let mut last = None;
         for id in moved.keys() {
             assert!((self.shared.config.topic_status)(*id).is_live(), "{id} was not reassigned");
-            // The journals of a migration are new. A commit in one would show that the migration has finished.
+            // The journals of a migration are new. A commit in one would show that the migration has
+            // finished.
             if !self.shared.switches.migrating.get() {
                 last = Some(self.tell_deleted(id, Offset::ZERO, LeaderEpoch::default()).await?);
             }
@@ -70,8 +75,8 @@ impl<D: Disk> ShardStore<D> {
             }
         }
         if !moved.is_empty() {
-            // After a quorum recovery the partition can be created again on another shard. A change of the number of shards merges all journals, and
-            // would apply these deletions to it.
+            // After a quorum recovery the partition can be created again on another shard. A change of the
+            // number of shards merges all journals, and would apply these deletions to it.
             match self.flush().await {
                 Err(error) if error.is_out_of_space() => {}
                 Err(error) => return Err(error),

@@ -1,8 +1,9 @@
 //! Spreads the creation of many logs' files over time, so that it does not show in the latency of commits.
 //!
 //! A commit waits for the sync of every new inode that is ahead of it. Before a round, the flusher therefore
-//! creates one log at a time, and pauses after each. The journal fills meanwhile: if that would reach
-//! [`MANY_LOGS_FROM`] first, the pauses shrink, and then the round creates the logs [in groups](super::together).
+//! creates one log at a time, and pauses after each. The journal fills meanwhile: if it would reach
+//! [`MANY_LOGS_THRESHOLD`] first, the pauses shrink, and then the round creates the logs [in
+//! groups](super::group_sync).
 
 use super::flusher::MANY_LOGS_FROM;
 use super::shared::Shared;
@@ -24,7 +25,7 @@ impl<D: Disk> Shared<D> {
             && !self.switches.is_out_of_space.get()
     }
 
-    /// Flushes the dirty logs that have no files, as far as there is time. They stay dirty.
+    /// Flushes as many of the dirty logs without files as time permits. They stay dirty.
     pub(super) async fn create_new_logs(&self) -> Result<(), StorageError> {
         if !self.creates_files_slowly() {
             return Ok(());

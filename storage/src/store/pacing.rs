@@ -1,54 +1,55 @@
-//! How fast appends may go on: that follows from how full journal and cache are. Pure.
+//! Throttling of appends by the utilization of the journal and the cache. Performs no I/O.
 //!
-//! From [`SLOW_FROM`] on appends live on credit that the flusher earns with each piece that it writes, twice the piece's size at first and less and
-//! less towards the end of the room. So the two rates meet somewhere in between, piece by piece and without a timer, and nobody stands still
-//! until a whole round is over.
+//! From [`THROTTLE_THRESHOLD`] on, appends consume credit that the flusher earns with each write: twice the
+//! written size at first, and less as the utilization approaches 1. So the two rates converge, write by write
+//! and without a timer, and no append stalls for a whole flush round.
 
 use std::cell::Cell;
 
-/// Appends are slowed down from this share of the room on.
+/// The utilization at which appends are throttled.
 pub(crate) const SLOW_FROM: f64 = 0.6;
-/// Somewhat before that the flusher writes as fast as the disk allows, whatever that does to the latency of commits.
+/// The utilization at which the flusher writes as fast as the disk allows, regardless of commit latency.
 pub(crate) const PRESSED_FROM: f64 = 0.55;
-/// What a flushed byte lets in at [`SLOW_FROM`]. Falls to nothing where the room ends.
+/// The credit per flushed byte at [`THROTTLE_THRESHOLD`]. It falls linearly to zero at full utilization.
 const GAIN_AT_FIRST: f64 = 2.0;
 
-/// Lets appends through at a rate that follows the flusher's.
+/// Admits appends at a rate that follows the flusher's.
 #[derive(Debug)]
 pub(crate) struct Throttle {
-    /// Bytes that may be appended although there is little room. Negative: the last append took more than there was.
+    /// The bytes that may be appended while throttled. Negative if the last append exceeded the credit.
     credit: Cell<i64>,
     burst_credit: i64,
     most_credit: i64,
 }
 
 impl Throttle {
-    /// With room for bursts of `burst_bytes`. Up to `saved_bytes` of unused credit bridge the time in which the flusher creates or syncs files.
+    /// Allows bursts of `burst_bytes`. Up to `saved_bytes` of unused credit bridge the time in which the
+    /// flusher creates or syncs files.
     pub fn new(burst_bytes: usize, saved_bytes: usize) -> Self {
         let (burst_credit, most_credit) = (burst_bytes as i64, burst_bytes.max(saved_bytes) as i64);
         Self { credit: Cell::new(burst_credit), burst_credit, most_credit }
     }
 
-    /// Whether an append may go on now that this share of the room is used.
+    /// Whether an append may proceed at this utilization.
     pub fn admits(&self, used: f64) -> bool {
         used < SLOW_FROM || self.credit.get() > 0
     }
 
-    /// An append was let through.
+    /// Charges an admitted append.
     pub fn note_appended(&self, bytes: usize, used: f64) {
         if used >= SLOW_FROM {
             self.credit.set(self.credit.get() - bytes as i64);
         }
     }
 
-    /// The flusher has written a piece.
+    /// Adds the credit for a segment write.
     pub fn note_flushed(&self, bytes: usize, used: f64) {
         let left = ((1.0 - used) / (1.0 - SLOW_FROM)).clamp(0.0, 1.0);
         let earned = (bytes as f64 * GAIN_AT_FIRST * left) as i64;
         self.credit.set((self.credit.get() + earned).min(self.most_credit));
     }
 
-    /// The flusher has nothing more to do: what it cannot earn is granted.
+    /// Tops up the credit to one burst after a flush round, because an idle flusher earns none.
     pub fn refill(&self) {
         self.credit.set(self.credit.get().max(self.burst_credit));
     }
@@ -67,7 +68,7 @@ mod tests {
         }
     }
 
-    /// A producer that wants 4 times what the flusher writes, in steps in which the flusher writes one piece.
+    /// In each step, the flusher writes one piece and the producer tries to append four.
     #[test]
     fn a_producer_that_is_too_fast_is_slowed_down_to_the_flushers_pace_and_never_stopped() {
         const ROOM: usize = 1000 << 10;
@@ -85,7 +86,7 @@ mod tests {
             pause = if in_step == 0 { pause + 1 } else { 0 };
             longest_pause = longest_pause.max(pause);
             admitted.push(in_step);
-            assert!(waiting < ROOM, "the room is never used up");
+            assert!(waiting < ROOM, "the capacity is never exhausted");
             let written = PIECE.min(waiting);
             waiting -= written;
             throttle.note_flushed(written, used(waiting));

@@ -1,13 +1,17 @@
-//! Expiry of producer state, and the limit on it. Any client can invent producer ids, and each costs an entry in every partition that it writes to.
+//! Expiry of producer state, and the limit on it. Any client can invent producer ids, and each costs an entry
+//! in every partition that it writes to.
 //!
 //! A shard counts the entries of all its logs against [`max_producers`](super::StoreConfig::max_producers):
 //!
-//! - Near the limit, producers expire after [`RETRY_WINDOW_MS`] instead of `producer.id.expiration.ms`. They have no batch left to retry by then.
-//! - At the limit, a leader refuses producers that are new to a partition with a retriable error. Known producers keep their state, and so their idempotence.
-//!   A partition with only a few producers still admits new ones, so that a flood of one topic does not block the others.
-//! - Replicated batches and markers cannot be refused. If they bring the count to twice the limit, the oldest entries of the partitions with the most are evicted.
+//! - Near the limit, producers expire after [`RETRY_WINDOW_MS`] instead of `producer.id.expiration.ms`. They
+//!   have no batch left to retry by then.
+//! - At the limit, a leader rejects producers that are new to a partition with a retriable error. Known
+//!   producers keep their state, and so their idempotence. A partition with only a few producers still admits
+//!   new ones, so that a flood of one topic does not block the others.
+//! - Replicated batches and markers cannot be rejected. If they bring the count to twice the limit, the
+//!   oldest entries of the partitions with the most are evicted.
 //!
-//! A producer with an open transaction is never forgotten.
+//! A producer with an open transaction is never expired or evicted.
 
 use crate::{
     clock::MonotonicMs,
@@ -24,24 +28,25 @@ use ahash::AHashMap;
 use protocol::records::ValidatedBatch;
 use std::cell::{Cell, RefCell};
 
-/// Memory to plan for one producer entry, with its copies while a checkpoint is written. Bytes.
+/// The memory budgeted for one producer entry, including its copies while a checkpoint is written.
 pub const PRODUCER_STATE_BYTES: usize = 512;
 
 /// How long clients retry a batch by default: `delivery.timeout.ms` is 2 minutes in Java and 5 in librdkafka.
 const RETRY_WINDOW_MS: i64 = 300_000;
-/// Most time between two checks. Idle time is measured from the first check after an append, so this is its precision.
+/// The maximum time between two checks. Idle time is measured from the first check after an append, so this
+/// is its precision.
 const CHECK_INTERVAL_MS_MAX: i64 = 60_000;
-/// The same near the limit.
+/// The maximum time between two checks near the limit.
 const CHECK_INTERVAL_NEAR_LIMIT_MS: i64 = 5_000;
-/// Refusals in one generation of [`Refusals`].
+/// The maximum number of entries in one generation of [`RejectedProducers`].
 const REFUSALS_MAX: usize = 16_384;
 
-/// A shard's count of producer entries, and what it has refused.
+/// A shard's count of producer entries, and its recently rejected producers.
 #[derive(Debug)]
 pub(crate) struct ProducerLimit {
     /// Exact after each check. In between, truncations and deleted partitions are not accounted for.
     count: Cell<usize>,
-    /// What the last eviction has left. Open transactions can keep it above the target.
+    /// The count after the last eviction. Open transactions can keep it above the target.
     left_by_eviction: Cell<usize>,
     checked_ms: Cell<MonotonicMs>,
     refusals: RefCell<Refusals>,
@@ -65,15 +70,15 @@ impl ProducerLimit {
         self.count.set(self.count.get() + entries);
     }
 
-    /// Memory planned for the current entries.
+    /// The memory budgeted for the current entries.
     pub fn bytes(&self) -> usize {
         self.count.get() * PRODUCER_STATE_BYTES
     }
 }
 
-/// The epoch and first sequence number of the first batch that each producer was refused. An unknown producer may start at any sequence number, so without
-/// this a pipelined later batch could overtake the refused one, whose retry would then be out of order. The older of two generations is dropped when the
-/// recent one is full or old.
+/// The epoch and base sequence of each producer's first rejected batch. An unknown producer may start at any
+/// sequence number, so without this a pipelined later batch could overtake the rejected one, whose retry
+/// would then be out of order. The older of two generations is dropped when the recent one is full or old.
 #[derive(Debug)]
 struct Refusals {
     recent: AHashMap<(LogIndex, ProducerId), (i16, i32)>,
@@ -82,7 +87,7 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// Whether `batch` follows a refused batch of its producer. Sequence numbers wrap at 2^31.
+    /// Whether `batch` follows a rejected batch of its producer. Sequence numbers wrap at 2^31.
     fn would_overtake(&self, key: (LogIndex, ProducerId), batch: &ValidatedBatch) -> bool {
         self.recent.get(&key).or_else(|| self.older.get(&key)).is_some_and(|(epoch, sequence)| {
             let distance = batch.base_sequence.wrapping_sub(*sequence) & i32::MAX;
@@ -109,8 +114,9 @@ impl Refusals {
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Expires idle producers if a check is due, so that none outlives its expiration by more than `check_interval_ms`
-    /// (`producer.id.expiration.check.interval.ms`). Call it after each [`tick`](Self::tick).
+    /// Expires idle producers if a check is due, so that none outlives its expiration by more than
+    /// `check_interval_ms` (`producer.id.expiration.check.interval.ms`). Call it after each
+    /// [`tick`](Self::tick).
     pub fn check_producers(&self, check_interval_ms: i64) {
         let shared = &self.shared;
         let most_ms = if shared.is_near_producer_limit() {
@@ -157,7 +163,7 @@ impl<D: Disk> Shared<D> {
         self.producers.count.get() >= limit - limit / 8
     }
 
-    /// Forgets the idle producers of all logs, and recounts the others.
+    /// Expires the idle producers of all logs, and recounts the rest.
     pub(crate) fn expire_producers(&self) {
         let now_ms = self.now_ms.get();
         let mut expiration_ms = self.producer_expiration_ms.get();
@@ -191,7 +197,8 @@ impl<D: Disk> Shared<D> {
         self.producers.count.set(logs.iter().flatten().map(|log| log.state.borrow().producers.len()).sum());
     }
 
-    /// Evicts down to one and a half times the limit if there are twice as many entries. No log's state may be borrowed.
+    /// Evicts down to one and a half times the limit if there are twice as many entries. No log's state may
+    /// be borrowed.
     pub(crate) fn evict_excess_producers(&self) {
         let limit = self.config.max_producers;
         let target = limit.saturating_add(limit / 2);

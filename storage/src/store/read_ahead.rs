@@ -1,13 +1,16 @@
-//! What readers of cold data will want next: where each of them left off, and pieces of segments that are in memory or on their way there.
+//! Read-ahead for cold reads: the positions of sequential readers, and the pieces of segments that are in
+//! memory or being read.
 //!
-//! A reader is known by the partition and the offset that it asks for next, not by its connection. A piece is known by its place in its segment, so
-//! readers that are near each other share pieces. It starts and ends between batches: its end comes from the segment's index.
+//! A reader is identified by its partition and next offset, not by its connection. A piece is identified by
+//! its position in its segment, so nearby readers share pieces. A piece starts and ends at batch boundaries:
+//! its end comes from the segment's index.
 //!
-//! A reader that goes on where it left off gets a window: so many bytes are read ahead of it. The window grows when the reader had to wait, up
-//! to its fair part of the bound; so a slow reader holds little, and where there are too many readers nothing is read ahead. Room is made of pieces
-//! that have been read, oldest first, and of those that nobody has come for; never of what an active reader is about to want.
+//! A reader that continues where it left off gets a read-ahead window. The window grows whenever the reader
+//! has to wait, up to a fair share of the memory limit. So a slow reader holds little memory, and with too
+//! many readers nothing is read ahead. Only fully read or idle pieces are evicted, oldest first, and never
+//! those that an active reader is about to need.
 //!
-//! Decides without I/O: a piece's reading is a future that is made elsewhere.
+//! This module performs no I/O: the caller supplies the future that reads a piece.
 
 use crate::{
     clock::MonotonicMs,
@@ -23,23 +26,23 @@ use futures::{
 use protocol::records::iter_batches;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Most bytes of a piece that is read ahead, unless a single batch is larger.
-/// With 128 KiB there are more operations, which costs more than it gains.
+/// The maximum size of a read-ahead piece, unless a single batch is larger. At 128 KiB, the extra operations
+/// cost more than they gain.
 pub(crate) const PIECE_BYTES_MAX: usize = 256 << 10;
-/// Least bytes of a piece, but at the end of a segment: smaller reads cost as much.
+/// The minimum size of a piece, except at the end of a segment. Smaller reads are no cheaper.
 pub(crate) const PIECE_BYTES_MIN: usize = 128 << 10;
-/// Most bytes that are read ahead of one reader.
+/// The maximum read-ahead window of one reader.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
-/// Readers that are remembered.
+/// The maximum number of tracked readers.
 const READERS_MAX: usize = 256;
-/// Who has not read for this long has no part of the bound, and what was read ahead of him may go. Milliseconds.
+/// A reader that is idle this long loses its share of the limit, and its pieces can be evicted.
 const IDLE_MS: i64 = 5_000;
 
-/// What was read of a piece.
+/// The bytes of a piece.
 #[derive(Clone)]
 pub(crate) struct PieceContent {
     pub bytes: Bytes,
-    /// The batches below this position in `bytes` have the right checksums.
+    /// The batches below this position in `bytes` have valid checksums.
     pub verified: usize,
 }
 
@@ -53,59 +56,59 @@ impl PieceContent {
     }
 }
 
-/// The reading of a piece: done by whoever waits for it, and by the loop that reads ahead.
+/// The shared read of a piece, polled by its waiters and by the read-ahead loop.
 pub(crate) type PieceRead = Shared<LocalBoxFuture<'static, DiskResult<PieceContent>>>;
 
-/// A reader that goes through a log in order.
+/// The cursor of a sequential reader.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader {
-    /// The segment that its last read was of.
+    /// The segment of the last read.
     pub segment: SegmentKey,
-    /// The offset that it will ask for.
+    /// The offset that the reader is expected to request next.
     pub next_offset: Offset,
-    /// Position in the segment of the batch that follows what the reader has got. Bytes.
+    /// The byte position of the next batch in the segment.
     pub position: u64,
-    /// How much is read ahead of it. Bytes.
+    /// The size of the read-ahead window in bytes.
     pub window: usize,
 }
 
-/// Part of a segment.
+/// A cached range of a segment.
 struct Piece {
-    /// Where it ends in the segment. Bytes.
+    /// The end position in the segment.
     end: u64,
-    /// Up to where somebody has read. Bytes.
+    /// The position up to which readers have consumed the piece.
     read_to: u64,
-    /// Nobody had asked for it when it was read.
+    /// Whether the piece was read ahead rather than on demand.
     is_ahead: bool,
     used_ms: MonotonicMs,
     read: PieceRead,
 }
 
-/// A piece that a reader has found.
+/// The result of a piece lookup.
 #[derive(Clone)]
 pub(crate) struct FoundPiece {
-    /// Where it starts in the segment. Bytes.
+    /// The start position in the segment.
     pub start: u64,
-    /// Where it ends. Bytes.
+    /// The end position in the segment.
     pub end: u64,
-    /// Its bytes, now or soon.
+    /// The read, which may still be in flight.
     pub read: PieceRead,
 }
 
-/// What became of what was read ahead, since the store was opened.
+/// Read-ahead statistics since the store was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ReadAheadStats {
-    /// Bytes of pieces in memory or on their way there.
+    /// The size of the pieces that are in memory or being read.
     pub bytes: usize,
-    /// Bytes that were read ahead and dropped before anybody wanted them.
+    /// Bytes that were read ahead and evicted unread.
     pub wasted_bytes: u64,
 }
 
-/// The readers of a shard and the pieces for them, bounded in number and bytes.
+/// A shard's sequential readers and their pieces, bounded in number and bytes.
 pub(crate) struct ReadAhead {
-    /// With the time of each one's last read, oldest first.
+    /// Each reader with the time of its last read, oldest first.
     readers: VecDeque<(Reader, MonotonicMs)>,
-    /// By segment and start.
+    /// Keyed by segment and start position.
     pieces: BTreeMap<(SegmentKey, u64), Piece>,
     bytes: usize,
     bytes_max: usize,
@@ -123,7 +126,7 @@ impl ReadAhead {
         Self { readers: VecDeque::new(), pieces: BTreeMap::new(), bytes: 0, bytes_max, wasted_bytes: 0 }
     }
 
-    /// Takes out the reader that now asks for `offset`, if one left off there.
+    /// Removes and returns the reader whose next offset is `offset`, if any.
     pub fn take_reader(&mut self, log: LogIndex, offset: Offset) -> Option<Reader> {
         let at = self.readers.iter().rposition(|(r, _)| r.segment.0 == log && r.next_offset == offset)?;
         self.readers.remove(at).map(|(reader, _)| reader)
@@ -137,13 +140,13 @@ impl ReadAhead {
         }
     }
 
-    /// How many bytes may be read ahead of each reader at present, one that has been taken out included.
+    /// The current window limit per reader. The caller's reader, which has been taken out, also counts.
     pub fn window_bytes_max(&self, now_ms: MonotonicMs) -> usize {
         let active = self.readers.iter().rev().take_while(|(_, used_ms)| now_ms - *used_ms < IDLE_MS);
         (self.bytes_max / (active.count() + 1)).min(WINDOW_BYTES_MAX)
     }
 
-    /// The piece that holds `position` of a segment, for a reader who wants it now or soon.
+    /// Returns the piece that contains `position` of a segment, and marks it as used.
     pub fn find(&mut self, segment: SegmentKey, position: u64, now_ms: MonotonicMs) -> Option<FoundPiece> {
         let (&(found, start), piece) = self.pieces.range_mut(..=(segment, position)).next_back()?;
         let is_it = found == segment && position < piece.end;
@@ -153,7 +156,7 @@ impl ReadAhead {
         })
     }
 
-    /// Makes room for a piece of `bytes`; false if what is kept is still wanted.
+    /// Evicts pieces until `bytes` more fit. Returns false if the remaining pieces are still needed.
     pub fn make_room(&mut self, bytes: usize, now_ms: MonotonicMs) -> bool {
         while self.bytes + bytes > self.bytes_max {
             let spent = self.pieces.iter().filter(|(_, piece)| piece.is_spent(now_ms));
@@ -163,7 +166,7 @@ impl ReadAhead {
         true
     }
 
-    /// Keeps a piece, `start..end` of a segment, for which there is room.
+    /// Caches the piece `start..end` of a segment. The caller must have called `evict_to_fit`.
     pub fn insert(
         &mut self,
         segment: SegmentKey,
@@ -180,7 +183,7 @@ impl ReadAhead {
         read
     }
 
-    /// A reader has read the piece that starts at `start` up to `position`.
+    /// Records that the piece at `start` has been consumed up to `position`.
     pub fn note_read(&mut self, segment: SegmentKey, start: u64, position: u64, now_ms: MonotonicMs) {
         if let Some(piece) = self.pieces.get_mut(&(segment, start)) {
             piece.read_to = piece.read_to.max(position);
@@ -188,7 +191,7 @@ impl ReadAhead {
         }
     }
 
-    /// Drops the piece that starts at `start`: it is not what it should be.
+    /// Drops the piece at `start`, whose content turned out to be invalid.
     pub fn discard(&mut self, segment: SegmentKey, start: u64) {
         self.remove((segment, start));
     }
@@ -202,7 +205,7 @@ impl ReadAhead {
         }
     }
 
-    /// Drops what has not been used for long.
+    /// Drops idle pieces.
     pub fn expire(&mut self, now_ms: MonotonicMs) {
         let old = self.pieces.iter().filter(|(_, piece)| now_ms - piece.used_ms >= IDLE_MS);
         for key in old.map(|(&key, _)| key).collect::<Vec<_>>() {
@@ -210,7 +213,7 @@ impl ReadAhead {
         }
     }
 
-    /// Forgets all about a log.
+    /// Drops all readers and pieces of a log.
     pub fn forget(&mut self, log: LogIndex) {
         self.readers.retain(|(reader, _)| reader.segment.0 != log);
         let its = ((log, Offset(i64::MIN), 0), 0)..=((log, Offset(i64::MAX), u64::MAX), u64::MAX);
@@ -219,7 +222,7 @@ impl ReadAhead {
         }
     }
 
-    /// Forgets everything.
+    /// Drops all readers and pieces.
     pub fn clear(&mut self) {
         *self = Self { wasted_bytes: self.wasted_bytes, ..Self::new(self.bytes_max) };
     }
@@ -252,11 +255,11 @@ mod tests {
         r.put_reader(reader(2, 10), MonotonicMs(0));
         assert!(r.take_reader(1, Offset(11)).is_none());
         assert!(r.take_reader(1, Offset(10)).is_some());
-        assert!(r.take_reader(1, Offset(10)).is_none(), "it is reading");
+        assert!(r.take_reader(1, Offset(10)).is_none(), "the reader was already taken");
         for n in 0..READERS_MAX as i64 {
             r.put_reader(reader(3, n), MonotonicMs(0));
         }
-        assert!(r.take_reader(2, Offset(10)).is_none(), "the oldest was forgotten");
+        assert!(r.take_reader(2, Offset(10)).is_none(), "the oldest reader was evicted");
     }
 
     #[test]
@@ -283,7 +286,7 @@ mod tests {
         assert_eq!(found(SEGMENT, 199), Some((100, 200)));
         assert_eq!(found(SEGMENT, 200), Some((200, 250)));
         assert_eq!(found(SEGMENT, 250), None);
-        assert_eq!(found((1, Offset(0), 1), 220), None, "another file of that name");
+        assert_eq!(found((1, Offset(0), 1), 220), None, "another revision of the segment");
     }
 
     #[test]
@@ -292,16 +295,16 @@ mod tests {
         insert(&mut r, SEGMENT, 0, 100, 0);
         insert(&mut r, SEGMENT, 100, 200, 1);
         insert(&mut r, SEGMENT, 200, 300, 2);
-        assert!(!r.make_room(100, MonotonicMs(2)), "all are wanted");
+        assert!(!r.make_room(100, MonotonicMs(2)), "all pieces are still needed");
         r.note_read(SEGMENT, 100, 150, MonotonicMs(3));
-        assert!(!r.make_room(100, MonotonicMs(3)), "half of it is to come");
+        assert!(!r.make_room(100, MonotonicMs(3)), "half of the piece is unread");
         r.note_read(SEGMENT, 100, 200, MonotonicMs(4));
         assert!(r.make_room(100, MonotonicMs(4)));
         assert!(
             r.find(SEGMENT, 100, MonotonicMs(0)).is_none() && r.find(SEGMENT, 0, MonotonicMs(0)).is_some()
         );
         assert_eq!(r.stats(), ReadAheadStats { bytes: 200, wasted_bytes: 0 });
-        assert!(r.make_room(300, MonotonicMs(IDLE_MS + 2)), "nobody came");
+        assert!(r.make_room(300, MonotonicMs(IDLE_MS + 2)), "the pieces are idle");
         assert_eq!(r.stats(), ReadAheadStats { bytes: 0, wasted_bytes: 200 });
     }
 

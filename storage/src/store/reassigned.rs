@@ -1,5 +1,6 @@
-//! Replicas of tiered partitions that were reassigned to other brokers. The new replicas skip what is uploaded, so such a replica has
-//! the last copy of the records of a damaged chunk. It waits in `reassigned/<topic id>-<partition>.<number>` until its chunks are verified.
+//! Replicas of tiered partitions that were reassigned to other brokers. The new replicas skip what is
+//! uploaded, so such a replica has the last copy of the records of a damaged chunk. It waits in
+//! `reassigned/<topic id>-<partition>.<number>` until its chunks are verified.
 //!
 //! Each shard picks numbers that are congruent to its index, and handles only those.
 
@@ -21,21 +22,20 @@ const REASSIGNED: &str = "reassigned";
 /// A directory in `reassigned/`.
 #[derive(Debug)]
 pub struct ReassignedReplica {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// The directory.
     pub path: PathBuf,
     /// The base offset and size of each file that may hold records.
     files: Vec<(Offset, u64)>,
 }
 
 impl ReassignedReplica {
-    /// Whether it has no records.
+    /// Whether the replica has no records.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// The tiered offsets that it may have. Its last file is not read, but cannot reach beyond later chunks of that size.
+    /// The tiered offsets that the replica may hold. Its last file is not read: the end is bounded by the
+    /// later chunks that add up to the size of the largest file.
     pub fn offsets_in(&self, manifest: &Manifest) -> Range<Offset> {
         let bases = || self.files.iter().map(|(base, _)| (*base).max(manifest.log_start));
         let (Some(start), Some(last)) = (bases().min(), bases().max()) else {

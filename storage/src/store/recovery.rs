@@ -1,12 +1,17 @@
-//! Opening a store: checkpoints, segments, journals, in this order, until all that was acknowledged can be served.
+//! Recovery of a store from checkpoints, segments and journals, in this order, until everything acknowledged
+//! can be served.
 //!
-//! 1. The checkpoints say up to where each partition is safe in segments. What lies behind that in the files is checked by CRC and taken over as
-//!    far as it continues the log. A partition that the journal records as deleted is opened without its former files and entries.
-//! 2. The journal's entries are applied in the order of their commits; what a log has already is skipped, a gap takes the partition offline.
-//! 3. What fits into memory stays there, in the journal and dirty, as if it had been appended just now, and the flusher brings it into segments when it
-//!    would do that anyway: with thousands of partitions that takes longer than all the rest. If it is too much, or if the journal is damaged or has
-//!    become long, everything is flushed and synced here and now.
-//! 4. The checkpoints are rewritten, and what is in segments is released from the journal. A crash during recovery begins it anew.
+//! 1. The checkpoints give the offset up to which each partition is durable in segments. Later segment data
+//!    is verified by CRC and accepted as far as it continues the log. A partition that the journal records as
+//!    deleted is opened without its former files and entries.
+//! 2. Journal entries are applied in commit order. Batches that a log already has are skipped. A gap marks
+//!    the log as incomplete, or takes it offline in format version 1.
+//! 3. If the replayed data fits in memory, it stays cached, journaled and dirty as if it had just been
+//!    appended, and is left to the flusher: with thousands of partitions, flushing takes longer than all the
+//!    rest. If there is too much, or if the journal is damaged or long, everything is flushed and synced
+//!    immediately.
+//! 4. The checkpoints are rewritten, and the flushed commits are released from the journal. After a crash,
+//!    recovery starts over.
 //!
 //! The work is bounded by the size of the journal's ring, not by the data.
 
@@ -43,14 +48,14 @@ use futures::{StreamExt, stream};
 use protocol::records::BatchView;
 use std::{collections::BTreeMap, rc::Rc};
 
-/// Partitions that are opened at the same time.
+/// The number of partitions that are opened concurrently.
 const PARTITIONS_AT_ONCE: usize = 64;
-/// Directories that are looked into at once.
+/// The number of directories that are scanned in one batch.
 const DIRECTORIES_AT_ONCE: usize = 512;
 const LOST_TRUNCATION: &str = "the checkpoints have lost a truncation of the log";
 
-/// Exists in a journal's directory from the moment that the journal is found lost until the checkpoints say so. New journal files
-/// are created in between.
+/// A marker file in a journal's directory. It exists from the detection of a lost journal until the
+/// checkpoints record the loss, because new journal files are created in between.
 pub(crate) const JOURNAL_LOST_FILE: &str = "lost";
 
 /// Whether a shard that was not closed cleanly has lost its journal files.
@@ -84,7 +89,8 @@ pub(crate) fn are_checkpoints_lost<D: Disk>(
     }
 }
 
-/// Opens all logs of the table with what checkpoints and segments hold. Returns those that have files of salvaged batches.
+/// Recovers all logs in the table from their checkpoints and segments. Returns the logs that have files of
+/// salvaged batches.
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
     checkpoints: &Checkpoints,
@@ -107,13 +113,15 @@ pub(crate) async fn recover_logs<D: Disk>(
         with_salvaged.extend(recover_some(shared, surveyed, &names, checkpoints, journal, report).await?);
     }
     if journal.has_deletions() {
-        // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint relies on its absence.
+        // A killed process may have renamed a deleted log's directory without syncing. The next checkpoint
+        // relies on its absence.
         shared.disk.sync_dir(&shared.topics_dir()).await?;
     }
     Ok(with_salvaged)
 }
 
-/// Marks all logs as incomplete. Without the journal, nothing shows whether the checkpoints have lost their end, too.
+/// Marks all logs as incomplete. Without the journal, nothing shows whether the checkpoints have lost their
+/// end, too.
 pub(crate) async fn recover_without_journal<D: Disk>(
     shared: &Shared<D>,
     checkpoints: &Checkpoints,
@@ -148,8 +156,8 @@ fn has_salvaged(found: &Option<Surveyed>) -> bool {
     found.iter().flat_map(|found| &found.files).any(|file| is_salvaged(&file.name))
 }
 
-/// Sets aside the salvaged batches of logs that have batches in the journal. Either the journal still holds the salvaged ones too, or
-/// an older release, which ignores these files, has reused their offsets.
+/// Sets aside the salvaged batches of logs that have batches in the journal. Either the journal still holds
+/// the salvaged ones too, or an older release, which ignores these files, has reused their offsets.
 async fn set_aside_superseded<D: Disk>(
     surveyed: &mut [SurveyedLog<D>],
     scans: &mut [&mut Scan<D>],
@@ -191,7 +199,7 @@ async fn recover_some<D: Disk>(
                 && log.state.borrow().records_integrity
                 && (checkpoints.are_lost || files.any(|file| parse_file_name(&file.name).is_some()));
             let recovered = async {
-                // Nothing says which segments it should have, or where it began and ended.
+                // Without a checkpoint, the log's segments and its start and end offsets are unknown.
                 let why = "the shard's checkpoints are missing or corrupt";
                 if is_orphan && log.state.borrow().can_start_over() {
                     return Err(LogFault::Damaged(why.to_owned()));
@@ -225,12 +233,13 @@ async fn recover_some<D: Disk>(
                 }
             }
             Err(LogFault::Storage(error)) => return Err(error),
-            // Another replica may have all of it.
+            // Another replica may have the whole log.
             Err(LogFault::Damaged(why)) if log.state.borrow().can_start_over() => {
                 log.start_over(&why).await?
             }
             Err(LogFault::Damaged(why)) => {
-                // Even if the journal has nothing of it, the next start has to look behind its checkpoint.
+                // Even if the journal has no batches of this log, the next start must scan beyond its
+                // checkpoint.
                 if closure == Closure::Crash && names.contains(&directory_name(&log.topic, log.id.partition))
                 {
                     write_salvage_file(&log, Offset(i64::MAX), &[]).await?;
@@ -263,22 +272,22 @@ async fn discard<D: Disk>(
 pub(crate) struct Replay<'a, D: Disk> {
     shared: &'a Rc<Shared<D>>,
     report: &'a mut RecoveryReport,
-    /// The commit that is being applied. Several journals count alike.
+    /// The sequence number of the commit being applied. During a migration, it counts across all journals.
     sequence: u64,
-    /// Its number in its own journal.
+    /// The number of that commit in its own journal.
     commit: u64,
-    /// Everything up to this one is in synced segments, if there was reason to bring it there.
+    /// The last commit that the replay has flushed to segments, if it has flushed any.
     flushed: Option<u64>,
     unflushed_bytes: u64,
-    /// A journal has lost commits.
+    /// Whether a journal has lost commits.
     is_damaged: bool,
     /// Describes lost commits that may have held the last records of any log.
     unattributed_damage: Option<String>,
     /// Logs whose journal entries cannot be used any more, and why.
     faults: BTreeMap<LogIndex, String>,
-    /// What the journal holds of logs that cannot take it.
+    /// The journaled batches that cannot be applied to their logs.
     salvage: BTreeMap<LogIndex, Vec<(Offset, Bytes)>>,
-    /// What it holds of partitions that are not wanted, if that is to be kept.
+    /// The journaled batches of unassigned partitions that must be preserved.
     strays: BTreeMap<TopicIdPartition, Vec<(Offset, Bytes)>>,
 }
 
@@ -300,14 +309,14 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
     }
 
-    /// Applies all of one journal.
+    /// Applies all commits of one journal.
     pub async fn apply(&mut self, scan: &mut Scan<D>) -> Result<(), StorageError> {
         while let Some(commit) = scan.next().await? {
             self.commit = commit.seq.0;
             self.sequence = if self.report.is_migrating { self.sequence + 1 } else { commit.seq.0 };
             for entry in commit.entries {
                 if let Some(log) = self.contradicted_by(&entry) {
-                    // Its other entries are skipped from now on.
+                    // The log's other entries are skipped from now on.
                     log.start_over(LOST_TRUNCATION).await?;
                     self.shared.dirty.borrow_mut().remove(log.index);
                     self.salvage.remove(&log.index);
@@ -315,12 +324,12 @@ impl<'a, D: Disk> Replay<'a, D> {
                 self.apply_entry(entry);
             }
             commit.after_damage.into_iter().for_each(|entry| self.salvage_entry(entry));
-            // A copy: a slice would keep a larger piece of the file in memory.
+            // Copy the bytes, because a slice would keep a larger part of the file in memory.
             let data = Bytes::copy_from_slice(&commit.bytes);
             self.unflushed_bytes += data.len() as u64;
             let size = data.len();
             self.shared.cache.borrow_mut().freeze(self.sequence, data, size);
-            // As much as a live broker pins before it keeps producers waiting, and some distance to that.
+            // Stay a margin below the pinned bytes at which a running broker blocks producers.
             if self.unflushed_bytes >= self.shared.config.cache_bytes as u64 / 2 {
                 self.flush().await?;
             }
@@ -343,8 +352,9 @@ impl<'a, D: Disk> Replay<'a, D> {
         Ok(())
     }
 
-    /// Takes the logs with faults offline, and brings the rest into segments if it cannot wait. Answers up to which commit all is there; all of it if
-    /// none. `last` is the last commit of the shard's own journal.
+    /// Marks faulty logs as incomplete (offline in format version 1), and flushes the replayed batches unless
+    /// that can be deferred. Returns the last flushed commit, or `None` if all are flushed. `last` is the
+    /// last commit of the shard's own journal.
     pub async fn finish(mut self, last: CommitSeq) -> Result<Option<CommitSeq>, StorageError> {
         let waits = self.may_wait();
         for (id, batches) in &self.strays {
@@ -387,7 +397,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
         let logs: Vec<_> = self.shared.logs.borrow().iter().flatten().cloned().collect();
         for log in logs {
-            // Of a log that has gone offline everything is kept as it was found.
+            // The files of an offline log are left untouched.
             if log.state.borrow().is_online() {
                 log.trim_findings().await?;
             }
@@ -409,10 +419,11 @@ impl<'a, D: Disk> Replay<'a, D> {
         Ok(None)
     }
 
-    /// Whether what was replayed may stay in memory and in the journal.
+    /// Whether the replayed batches may stay in memory and in the journal.
     fn may_wait(&self) -> bool {
         let journal = &self.shared.config.journal;
-        // Every start takes a new file: a broker that is killed again and again must not let the ring grow for ever.
+        // Every start uses a new journal file, so a broker in a crash loop would otherwise grow the ring
+        // without bound.
         let is_short = self.shared.journal.pressure().used_files <= journal.max_files / 2;
         let is_sound =
             !self.is_damaged && self.faults.is_empty() && self.salvage.is_empty() && self.strays.is_empty();
@@ -436,8 +447,8 @@ impl<'a, D: Disk> Replay<'a, D> {
         Ok(())
     }
 
-    /// The replica that has this batch's offset in an earlier leader epoch. Only the checkpoints record a truncation, so they have lost
-    /// one, and describe records that are gone.
+    /// The replica that has this batch's offset in an earlier leader epoch. Only the checkpoints record a
+    /// truncation, so they have lost one, and describe records that are gone.
     fn contradicted_by(&self, entry: &ScannedEntry) -> Option<Rc<LogInner<D>>> {
         let header = &entry.header;
         let log = self.shared.log_by_id(&header.partition).filter(|_| header.kind.is_batch())?;
@@ -465,7 +476,7 @@ impl<'a, D: Disk> Replay<'a, D> {
 
     fn apply_entry(&mut self, entry: ScannedEntry) {
         let header = entry.header;
-        assert!(header.base_offset <= header.last_offset, "the journal takes no other entry: {header:?}");
+        assert!(header.base_offset <= header.last_offset, "invalid offset range in a journal entry: {header:?}");
         let Some(log) = self.shared.log_by_id(&header.partition) else {
             self.apply_unwanted(entry);
             return;
@@ -547,12 +558,13 @@ impl<'a, D: Disk> Replay<'a, D> {
         self.report.replayed_bytes += entry.payload.len() as u64;
     }
 
-    /// The segment was durable before the journal named the batch: if it lacks it, that is damage.
+    /// Checks that a referenced batch is in its segment. It was durable there before the journal entry was
+    /// written, so its absence is damage.
     fn check_in_segment(&mut self, log: &Rc<LogInner<D>>, entry: &ScannedEntry) {
         let (header, state) = (&entry.header, log.state.borrow());
         let is_there = match log.found_large_batch(header.base_offset) {
             Some(summary) => entry.payload == summary.as_slice(),
-            // The segments were checked from the checkpoint on; what is below it need not be.
+            // Segments were scanned only from the checkpoint on. Earlier batches need no check.
             None => header.last_offset < state.log_end,
         };
         if !is_there {
@@ -565,7 +577,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         }
     }
 
-    /// An entry of a partition that is not ours.
+    /// Handles an entry of a partition that is not assigned to this store.
     fn apply_unwanted(&mut self, entry: ScannedEntry) {
         let (header, config) = (entry.header, &self.shared.config);
         let is_kept = match (config.topic_status)(header.partition) {
@@ -576,7 +588,7 @@ impl<'a, D: Disk> Replay<'a, D> {
                 return;
             }
             TopicStatus::Tiered if self.report.is_migrating => true,
-            // The metadata has given it to others while this broker was down.
+            // The partition was reassigned while this broker was down.
             status @ (TopicStatus::Live | TopicStatus::Tiered) => {
                 self.shared.moved.borrow_mut().insert(header.partition);
                 config.strays.is_some() || status == TopicStatus::Tiered
@@ -595,7 +607,8 @@ impl<'a, D: Disk> Replay<'a, D> {
     }
 }
 
-/// Keeps what the journal holds of a damaged partition beside its segments: the journal's files will be used again.
+/// Saves the journaled batches of a damaged partition in its directory, because the journal files will be
+/// reused.
 async fn write_salvage<D: Disk>(
     log: &LogInner<D>,
     batches: Vec<(Offset, Bytes)>,
@@ -615,7 +628,8 @@ async fn write_salvage_file<D: Disk>(
     write_file(disk, &log.segment_file(first, SALVAGED_SUFFIX), bytes).await
 }
 
-/// Everything up to `last` is durable, and up to `flushed` in synced segments.
+/// Records that the commits up to `last` are durable, and releases those up to `flushed`, which are in synced
+/// segments.
 pub(crate) fn release<D: Disk>(shared: &Shared<D>, last: CommitSeq, flushed: CommitSeq) {
     shared.journal.release(flushed);
     shared.frozen_commit.set(last.0);

@@ -1,10 +1,12 @@
-//! The limit on space that is held without records: the preallocated or recycled end of active segments, and spare files.
+//! The limit on space that is held without records: the preallocated or recycled end of active segments, and
+//! spare files.
 //!
-//! The limit is a fraction of the volume's *unused* space, which is what would be free above `low_space_bytes` without any
-//! reservation. It applies to all shards of a file system together, and shrinks to zero as records fill the volume.
+//! The limit is a fraction of the volume's *unused* space, which is what would be free above
+//! `low_space_bytes` without any reservation. It applies to all shards of a file system together, and shrinks
+//! to zero as records fill the volume.
 //!
-//! Appends do no accounting. A shard adds what it claims to the volume's sum, and corrects its part whenever it
-//! [measures](super::space) the free space.
+//! Appends do no accounting. A shard adds what it claims to the volume's sum, and corrects its part whenever
+//! it [measures](super::space) the free space.
 
 use super::{StoreConfig, cache::LogIndex, shared::Shared};
 use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, partition::directory::or_gone};
@@ -23,9 +25,9 @@ use tokio::sync::watch;
 const LIMIT_FRACTION: u64 = 4;
 /// Above this fraction, they are released down to the limit.
 const EXCESS_FRACTION: u64 = 3;
-/// Spare files are kept only up to this fraction, which leaves room for preallocation.
+/// Spare files are kept only up to this fraction, which leaves space for preallocation.
 const SPARE_FRACTION: u64 = 5;
-/// The steps of all logs add up to this fraction. A log holds at most two steps.
+/// The preallocation steps of all logs add up to this fraction. A log holds at most two steps.
 const STEPS_FRACTION: u64 = 16;
 const STEP_BYTES_MIN: u64 = 1 << 20;
 /// A reservation is idle if its log has not used [`PROGRESS_FRACTION`] of it in this time.
@@ -34,7 +36,7 @@ const PROGRESS_FRACTION: u64 = 16;
 /// Idle space that a shard releases per tick. Freeing much in one call can delay commits.
 const IDLE_RELEASE_BYTES: u64 = 64 << 20;
 
-/// What the shards of one file system share.
+/// The reservation state that the shards of one file system share.
 #[derive(Debug, Default)]
 pub(super) struct VolumeReservations {
     total_bytes: AtomicU64,
@@ -45,18 +47,19 @@ pub(super) struct VolumeReservations {
 /// Why a segment is preallocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Writes are faster.
+    /// Preallocation makes writes faster.
     Speed,
-    /// A batch that no journal file can hold needs its space before it is retried. Exempt from the limit until space is short.
+    /// A batch that no journal file can hold needs its space before it is retried. Exempt from the limit
+    /// until space is short.
     OversizedBatch,
 }
 
 /// The reservation of one active segment.
 #[derive(Debug, Clone, Copy)]
 struct Reservation {
-    /// As of the last measurement.
+    /// The reserved size at the last measurement.
     bytes: u64,
-    /// When its log last made progress, and its size then.
+    /// The time at which the log last made progress. `renewed_bytes` is the reserved size at that time.
     renewed_ms: MonotonicMs,
     renewed_bytes: u64,
     purpose: Purpose,
@@ -79,7 +82,7 @@ pub(crate) struct Reservations {
     by_log: RefCell<BTreeMap<LogIndex, Reservation>>,
     /// This shard's part of the volume's sum.
     own_bytes: Cell<u64>,
-    /// Of allocations and releases in progress.
+    /// The size of the allocations and releases in progress.
     in_flight_bytes: Cell<u64>,
     /// The volume's unused space at the last measurement. Zero during recovery.
     unused_bytes: Cell<u64>,
@@ -168,13 +171,14 @@ impl Reservations {
         Some(self.keep_counting(bytes))
     }
 
-    /// For space that is in the sum already, and no longer belongs to a segment or a spare file.
+    /// Keeps `bytes` that no longer belong to a segment or a spare file in the sum until the guard is
+    /// dropped.
     pub fn keep_counting(&self, bytes: u64) -> InFlight<'_> {
         self.in_flight_bytes.update(|in_flight| in_flight + bytes);
         InFlight { reservations: self, bytes }
     }
 
-    /// A log's active segment was extended or recycled, and has `bytes` reserved.
+    /// Records that a log's active segment was extended or recycled, and has `bytes` reserved.
     pub fn renew(&self, log: LogIndex, bytes: u64, purpose: Purpose, now_ms: MonotonicMs) {
         self.by_log.borrow_mut().insert(log, Reservation::new(bytes, purpose, now_ms));
     }
@@ -204,7 +208,7 @@ impl Reservations {
         reservation.bytes > 0 && (reservation.purpose == Purpose::Speed || self.is_short.get())
     }
 
-    /// The logs whose reservations are `wanted`, those with the oldest progress first.
+    /// The logs whose reservations match `predicate`, those with the oldest progress first.
     fn stalest(&self, wanted: impl Fn(&Reservation) -> bool) -> Vec<LogIndex> {
         let by_log = self.by_log.borrow();
         let mut logs: Vec<_> =
@@ -290,7 +294,7 @@ impl<D: Disk> Shared<D> {
             let Some((index, spare)) = self.spares.borrow_mut().take_any() else { break };
             let _counted = reservations.keep_counting(spare.bytes);
             excess = excess.saturating_sub(spare.bytes);
-            // Those of a deleted log go with its directory.
+            // The spare files of a deleted log are removed with its directory.
             if let Some(log) = self.log(index)
                 && let Err(error) = or_gone(self.disk.remove(&log.spare_file(spare.base_offset)).await)
             {
@@ -315,7 +319,8 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Releases about `bytes_max` of a log's reservation, and returns how much. One that cannot be released is no longer counted.
+    /// Releases about `bytes_max` of a log's reservation, and returns the amount. A reservation that cannot
+    /// be released is no longer counted.
     async fn release(&self, index: LogIndex, bytes_max: u64) -> u64 {
         let Some(log) = self.log(index) else { return 0 };
         let writing = log.writing().await;
@@ -323,7 +328,7 @@ impl<D: Disk> Shared<D> {
         let mut by_log = self.reservations.by_log.borrow_mut();
         match released {
             Ok(bytes) => {
-                // Shrinking it is no progress of the log.
+                // A release must not count as progress of the log.
                 by_log.entry(index).and_modify(|r| r.renewed_bytes = r.renewed_bytes.saturating_sub(bytes));
                 bytes
             }

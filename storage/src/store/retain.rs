@@ -1,6 +1,8 @@
-//! While the disk is [saturated](super::saturation), the flusher [retains](crate::retained) full journal files instead of copying them.
+//! While the disk is [saturated](super::saturation), the flusher [retains](crate::retained) full journal
+//! files instead of copying them.
 //!
-//! A span never crosses a roll, and a log's first segment is created by a copy. Compacted logs are always copied.
+//! A span never crosses a roll, and a log's first segment is created by a copy. Compacted logs are always
+//! copied.
 
 use bytes::Bytes;
 
@@ -17,12 +19,12 @@ use crate::store::cache::LogIndex;
 use crate::store::shared::{Shared, add};
 use crate::wake::yield_now;
 
-/// A start reads the index of each retained file, so these limits bound its time.
+/// Recovery reads the index of each retained file, so these limits bound the startup time.
 const FILES_MAX: usize = 4096;
 const SPANS_MAX: usize = 1 << 20;
-/// Bytes of the cache for each span, which takes about a sixteenth of that.
+/// One span is allowed per this many bytes of cache. A span takes about a sixteenth of that.
 const CACHE_BYTES_PER_SPAN: usize = 1 << 10;
-/// Batches that are processed without yielding.
+/// The number of batches that are processed without yielding.
 const BATCHES_PER_TURN: usize = 1024;
 
 impl<D: Disk> Shared<D> {
@@ -50,7 +52,8 @@ impl<D: Disk> Shared<D> {
             .filter(|file| file.last.0 <= self.durable.get())
     }
 
-    /// Turns what `logs` have in `file` into spans, as far as that is possible. The caller holds the maintenance lock, and flushes the rest.
+    /// Turns the batches of `logs` in `file` into spans where possible. The caller holds the maintenance
+    /// lock, and flushes the rest.
     pub(super) async fn retain(&self, file: &FullFile, logs: &[LogIndex]) -> Result<(), StorageError> {
         let logs: Vec<_> = logs.iter().filter_map(|index| self.log(*index)).collect();
         let (mut planned, mut spans, mut batches_in_turn) = (Vec::new(), Vec::new(), 0);
@@ -62,7 +65,8 @@ impl<D: Disk> Shared<D> {
             }
         };
         for log in &logs {
-            // The next writer relies on everything below the segment's end being durable, so the logs are held until it is.
+            // The next writer relies on everything below the segment's end being durable, so the logs stay
+            // locked until it is.
             if let Some(writing) = log.try_writing()
                 && let Some((span, batches)) = log.plan_span(file)
             {
@@ -103,7 +107,7 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Notes whether the table of spans is within its limits.
+    /// Updates the flag for whether the span table has reached its limit.
     pub(super) fn count_spans(&self) {
         let spans: usize = self.retained.table().files().values().map(|file| file.spans).sum();
         let limit = SPANS_MAX.min(self.config.cache_bytes / CACHE_BYTES_PER_SPAN);

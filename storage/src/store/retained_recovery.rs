@@ -1,5 +1,5 @@
-//! What a start does with spans that no log of the store can use: those of an earlier number of shards, those of
-//! unwanted partitions, and those of lost files.
+//! Recovery of spans that no log of the store can use: those of an earlier number of shards, of unassigned
+//! partitions, and of lost files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,17 +21,18 @@ use crate::types::{PartitionId, TopicIdPartition};
 type Directories = BTreeMap<TopicIdPartition, PathBuf>;
 
 impl<D: Disk> ShardStore<D> {
-    /// Whether a start has found a retained file whose spans are unknown. Only reading all segments shows which have holes.
+    /// Whether recovery has found a retained file whose spans are unknown. Only reading all segments shows
+    /// which have holes.
     pub fn needs_scrub(&self) -> bool {
         self.shared.retained.is_unverified()
     }
 
-    /// To be called when all segments have been verified since the store was opened.
+    /// Clears `needs_scrub`. Call it when all segments have been verified since the store was opened.
     ///
     /// # Errors
     /// The disk has failed, or the store is closing. The next start needs the scrub again.
     pub async fn finish_scrub(&self) -> Result<(), ReadError> {
-        // The damage that it has found must be durable first.
+        // The damage that the scrub has found must be durable first.
         let logs: Vec<_> = self.shared.logs.borrow().iter().flatten().cloned().collect();
         for log in logs.iter().filter(|log| log.state.borrow().needs_checkpoint_for_repair()) {
             self.checkpoint_log(log, |_| {}).await?;
@@ -41,7 +42,8 @@ impl<D: Disk> ShardStore<D> {
 }
 
 impl<D: Disk> Shared<D> {
-    /// Copies what an old shard has retained for this shard's logs, before they are recovered. All new shards read its files, so none changes them.
+    /// Copies an old shard's spans into this shard's logs, before they are recovered. All new shards read the
+    /// old shard's files, so none modifies them.
     pub(super) async fn take_over_spans(&self, old: &Retained<D>) -> Result<(), StorageError> {
         let (mut targets, partitions) = (Directories::new(), old.table().partitions());
         let logs: Vec<_> = partitions.iter().filter_map(|id| self.log_by_id(id)).collect();
@@ -67,7 +69,8 @@ impl<D: Disk> Shared<D> {
         })
     }
 
-    /// Marks the segments as corrupt that have holes where spans may be lost. Returns the lost files.
+    /// Verifies the segments whose spans may be lost, and marks those with holes as corrupt. Returns the lost
+    /// files.
     pub(super) async fn verify_suspects(
         &self,
         retained: &Retained<D>,
@@ -106,8 +109,9 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Moves the files whose spans are unknown to `strays/`, and links the indexes of `lost` ones there, because an
-    /// operator may find the files again. On a full disk, this needs the space that trimming the segments frees.
+    /// Moves the files whose spans are unknown to `strays/`, and links the indexes of `lost` ones there,
+    /// because an operator may find the files again. On a full disk, this needs the space that trimming the
+    /// segments frees.
     pub(super) async fn keep_unusable_files(
         &self,
         retained: &Retained<D>,
@@ -127,7 +131,8 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Completes the directories of unwanted partitions that are kept. Call it when the logs have been recovered, which may set some aside.
+    /// Copies the spans of preserved unassigned partitions into their directories, and discards those of
+    /// deleted ones. Call it after recovering the logs, which may set some aside.
     pub(super) async fn settle_unwanted_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
         let (config, is_migrating) = (&self.config, self.switches.migrating.get());
         let mut unwanted = retained.table().partitions();
@@ -147,7 +152,7 @@ impl<D: Disk> Shared<D> {
         for id in unwanted {
             match (config.topic_status)(id) {
                 TopicStatus::Gone => ended.push(id),
-                // It belongs to another shard, or is removed when the store is open.
+                // The partition belongs to another shard, or is removed once the store is open.
                 TopicStatus::Live if present.contains_key(&id) || config.strays.is_none() => {
                     self.moved.borrow_mut().extend((!is_migrating).then_some(id));
                 }
@@ -182,7 +187,8 @@ impl<D: Disk> Shared<D> {
         Ok(found)
     }
 
-    /// Copies the spans of `partitions`, which are sorted. The files of those without a directory are kept.
+    /// Copies the spans of `partitions`, which must be sorted. For a partition without a directory, the
+    /// retained files are kept in `strays/`.
     async fn copy_spans(
         &self,
         retained: &Retained<D>,

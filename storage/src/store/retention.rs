@@ -1,4 +1,4 @@
-//! Retention: the oldest segments go, by time and size.
+//! Retention: deletion of the oldest segments by time and size.
 
 use crate::{
     clock::ProvenWallClockMs,
@@ -17,29 +17,28 @@ use crate::{
 };
 use std::rc::Rc;
 
-/// What a retention run did.
+/// The result of a retention run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RetentionReport {
-    /// Segments deleted.
     pub deleted_segments: usize,
-    /// Their size. Bytes.
     pub deleted_bytes: u64,
-    /// Partitions that were looked at.
+    /// The number of partitions checked.
     pub partitions: usize,
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Deletes the segments that retention lets go of, and forgets producers that have been silent for too long. Waits for the disk between
-    /// partitions, so that produce goes on meanwhile.
+    /// Deletes the segments that exceed the retention limits, and expires idle producers. Yields regularly,
+    /// so that produce requests continue meanwhile.
     ///
     /// # Errors
-    /// A failing disk. What was deleted is deleted.
+    /// A disk error. Earlier deletions remain in effect.
     pub async fn enforce_retention(
         &self,
         now_ms: ProvenWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
-        // An interrupted migration begins again from checkpoints that list the segments as they are now.
+        // An interrupted migration restarts from checkpoints that list the current segments, so these must
+        // not change.
         if self.shared.switches.migrating.get() {
             return Ok(report);
         }
@@ -82,7 +81,8 @@ impl<D: Disk> ShardStore<D> {
                         Err(_) => break,
                     }
                 }
-                // Once: there may be no space for it, or producers that go on sending what is too old already.
+                // Flush only once: the disk may be full, or producers may keep sending records that have
+                // already expired.
                 RetentionDecision::NeedFlush if has_flushed => break,
                 RetentionDecision::NeedFlush => {
                     log.flush_early().await?;
@@ -90,7 +90,7 @@ impl<D: Disk> ShardStore<D> {
                 }
                 RetentionDecision::DeleteFirst(reason) => {
                     let _lock = self.shared.maintenance.lock().await;
-                    // While waiting for the lock a flush may have added to it.
+                    // A flush may have extended the segment during the wait for the lock.
                     if log.retention(now_ms) != RetentionDecision::DeleteFirst(reason) {
                         continue;
                     }
@@ -117,7 +117,7 @@ impl<D: Disk> ShardStore<D> {
             };
             let kept = kept.await;
             let removed = remove_segment(&self.shared.disk, &log.directory(), segment.base_offset).await;
-            // Not before: a reader may have opened it meanwhile.
+            // Evict the file only after its removal, because a reader may have opened it meanwhile.
             self.shared.files.remove(log.segment_key(&segment));
             removed?;
             kept?;
@@ -127,7 +127,8 @@ impl<D: Disk> ShardStore<D> {
         self.shared.retained.try_sync_tombstones().await
     }
 
-    /// Takes the oldest segment out of the log. False: not now.
+    /// Removes the oldest segment from the log and adds it to `detached`. Returns false if that is not
+    /// possible now.
     async fn let_go(
         &self,
         log: &Rc<LogInner<D>>,
@@ -138,7 +139,7 @@ impl<D: Disk> ShardStore<D> {
         let is_active = log.state.borrow().segments.len() == 1;
         if is_active {
             let _writing = log.writing().await;
-            // Large batches come to segments without the lock.
+            // Large batches are written to segments without the maintenance lock.
             if log.retention(now_ms) != RetentionDecision::DeleteFirst(reason) {
                 return Ok(false);
             }

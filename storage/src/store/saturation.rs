@@ -1,7 +1,7 @@
-//! Whether the disk lacks the bandwidth to write each byte twice. Pure.
+//! Detection of a disk that lacks the bandwidth to write each byte twice. Performs no I/O.
 //!
-//! The evidence is that the flusher falls behind. Copying then stops until the load has halved, or at the longest for a time that doubles
-//! whenever the flusher falls behind again.
+//! The disk counts as saturated when the flusher falls behind. Copying then stops until the load has halved,
+//! or until a hold time expires, which doubles whenever the flusher falls behind again.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +40,8 @@ impl Saturation {
         self.fewest_files = None;
     }
 
-    /// A round of the flusher begins. `is_pressed` says that appends will soon have to wait for it.
+    /// Records the start of a flush round. `is_under_pressure` means that appends will soon have to wait for
+    /// the flusher.
     pub fn round_begins(&mut self, used_files: usize, is_pressed: bool, now_ms: MonotonicMs) {
         let fewest = self.fewest_files.map_or(used_files, |fewest| fewest.min(used_files));
         self.fewest_files = Some(fewest);
@@ -52,7 +53,8 @@ impl Saturation {
         }
     }
 
-    /// To be called about every second, with the bytes that were appended so far.
+    /// Ends the saturation period when it is due. Call it about once per second, with the total bytes
+    /// appended so far.
     pub fn tick(&mut self, now_ms: MonotonicMs, appended_bytes: u64) {
         let (last_ms, last_bytes) = std::mem::replace(&mut self.last_tick, (now_ms, appended_bytes));
         let Some(period) = &mut self.period else { return };
@@ -84,7 +86,7 @@ mod tests {
     }
 
     impl Shard {
-        /// Returns for how many seconds it was saturated.
+        /// Returns the number of seconds in which the disk was saturated.
         fn run(&mut self, seconds: u32, rate_mb: u64) -> u32 {
             let second = |_| {
                 (self.seconds, self.appended_mb) = (self.seconds + 1, self.appended_mb + rate_mb);

@@ -1,7 +1,8 @@
-//! Open segment files of a shard, and the indexes of closed segments: least recently used, so that idle partitions hold no descriptor.
+//! An LRU cache of a shard's open segment files and of the indexes of closed segments, so that idle
+//! partitions hold no descriptor.
 //!
-//! More open files gain nothing: with 10,000 partitions a round of the flusher waits for its writes, not for files to
-//! be opened.
+//! More open files would not help: with 10,000 partitions, a flush round waits for its writes, not for files
+//! to be opened.
 
 use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc};
 
@@ -13,13 +14,14 @@ use crate::partition::index::SegmentIndex;
 use crate::store::cache::LogIndex;
 use crate::types::Offset;
 
-/// A segment's file: log, base offset, revision. A file that was opened before compaction put another in its place is not taken for that.
+/// Identifies a segment file by log, base offset and revision. The revision distinguishes a file from its
+/// replacement after compaction.
 pub(crate) type SegmentKey = (LogIndex, Offset, u64);
 
 struct Entry<F> {
     used_at: u64,
     file: Option<Rc<F>>,
-    /// Open for writes that are durable when they return.
+    /// The file opened with O_DSYNC.
     through: Option<Rc<F>>,
     index: Option<Rc<SegmentIndex>>,
     aborted: Option<Rc<[Aborted]>>,
@@ -38,7 +40,7 @@ struct Lru<F> {
     clock: u64,
     index_bytes: usize,
     open_files: usize,
-    /// Files that are being opened, each with a number of its own. A segment that is forgotten meanwhile is not among them any more.
+    /// The opens in progress, each with a unique number. Removing a segment also removes its entries here.
     opening: Vec<(u64, SegmentKey)>,
 }
 
@@ -49,7 +51,7 @@ pub(crate) struct FileCache<F> {
     max_index_bytes: usize,
 }
 
-/// A file is being opened for as long as this lives.
+/// A guard that registers an open in progress.
 struct Opening<'a, F> {
     cache: &'a FileCache<F>,
     number: u64,
@@ -63,7 +65,8 @@ impl<'a, F> Opening<'a, F> {
         Self { cache, number: lru.clock }
     }
 
-    /// Whether what was opened may be kept: since it began nobody has removed the segment, whose name another file may have by now.
+    /// Whether the opened file may be cached. False if the segment was removed during the open, because its
+    /// name may now belong to another file.
     fn is_current(&self) -> bool {
         self.cache.lru.borrow().opening.iter().any(|(number, _)| *number == self.number)
     }
@@ -99,7 +102,8 @@ impl<F> Lru<F> {
         }
     }
 
-    /// Lets go of the oldest until everything is within its bounds. The newest stays: it is being used.
+    /// Evicts the least recently used entries until all limits are met. The newest entry is in use, and is
+    /// never evicted.
     fn trim(&mut self, max_files: usize, max_index_bytes: usize) {
         while self.entries.len() > 1
             && (self.entries.len() > max_files
@@ -125,7 +129,8 @@ impl<F> FileCache<F> {
         Self { lru: RefCell::new(lru), max_files: max_files.max(1), max_index_bytes }
     }
 
-    /// The open file of a segment, opened if need be. It stays usable for whoever holds it, even after it was evicted or unlinked.
+    /// Returns the file of a segment, opening it if necessary. The handle stays usable after the file is
+    /// evicted or unlinked.
     pub async fn open<D: Disk<File = F>>(
         &self,
         disk: &D,
@@ -143,7 +148,7 @@ impl<F> FileCache<F> {
         Ok(file)
     }
 
-    /// The same, for writes that are durable when they return.
+    /// Like `open`, with O_DSYNC.
     pub async fn open_through<D: Disk<File = F>>(
         &self,
         disk: &D,
@@ -164,7 +169,7 @@ impl<F> FileCache<F> {
         Ok(file)
     }
 
-    /// Keeps a file that was just created.
+    /// Caches a file that was just opened or created.
     pub fn put_file(&self, key: SegmentKey, file: Rc<F>) {
         let mut lru = self.lru.borrow_mut();
         let old = lru.entry(key).file.replace(file);
@@ -177,7 +182,7 @@ impl<F> FileCache<F> {
         self.lru.borrow_mut().touch(key)?.index.clone()
     }
 
-    /// Keeps the index of a closed segment.
+    /// Caches the index of a closed segment.
     pub fn put_index(&self, key: SegmentKey, index: Rc<SegmentIndex>) {
         self.put(key, |entry| entry.index = Some(index));
     }
@@ -187,7 +192,7 @@ impl<F> FileCache<F> {
         self.lru.borrow_mut().touch(key)?.aborted.clone()
     }
 
-    /// Keeps the aborted transactions of a closed segment.
+    /// Caches the aborted transactions of a closed segment.
     pub fn put_aborted(&self, key: SegmentKey, aborted: Rc<[Aborted]>) {
         self.put(key, |entry| entry.aborted = Some(aborted));
     }
@@ -202,15 +207,16 @@ impl<F> FileCache<F> {
         lru.trim(self.max_files, self.max_index_bytes);
     }
 
-    /// Forgets a segment, also what is being opened of it: to be called when its name is gone, or nobody would find another file under it.
+    /// Evicts a segment and invalidates its opens in progress. Call it after the file is unlinked, or the
+    /// stale handle would hide a new file of the same name.
     pub fn remove(&self, key: SegmentKey) {
         let lru = &mut *self.lru.borrow_mut();
         lru.opening.retain(|(_, opening)| *opening != key);
         lru.remove(key);
     }
 
-    /// Forgets all segments of a log, as [`remove`](Self::remove) does.
-    #[expect(clippy::disallowed_methods, reason = "in any order")]
+    /// Evicts all segments of a log, as [`remove`](Self::remove) does.
+    #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
     pub fn remove_log(&self, log: LogIndex) {
         let mut lru = self.lru.borrow_mut();
         lru.opening.retain(|(_, key)| key.0 != log);
@@ -218,8 +224,7 @@ impl<F> FileCache<F> {
         keys.into_iter().for_each(|key| lru.remove(key));
     }
 
-    /// Forgets all.
-    #[expect(clippy::disallowed_methods, reason = "in any order")]
+    #[expect(clippy::disallowed_methods, reason = "the order does not matter")]
     pub fn clear(&self) {
         let mut lru = self.lru.borrow_mut();
         lru.opening.clear();
@@ -227,7 +232,6 @@ impl<F> FileCache<F> {
         keys.into_iter().for_each(|key| lru.remove(key));
     }
 
-    /// Number of open files.
     pub fn open_files(&self) -> usize {
         self.lru.borrow().open_files
     }
@@ -295,7 +299,7 @@ mod tests {
             block_on(opening).unwrap();
             block_on(through).unwrap();
             let kept = cache.lru.borrow_mut().touch(key).map(|e| (e.file.clone(), e.through.clone()));
-            let (file, through) = kept.expect("the file that came after it");
+            let (file, through) = kept.expect("the newer file is cached");
             assert!(file.is_some_and(|file| Rc::ptr_eq(&file, &other)) && through.is_none());
             assert!(cache.lru.borrow().opening.is_empty());
         }

@@ -1,4 +1,4 @@
-//! [`ShardStore`]: opening, the table of partitions, and the end.
+//! [`ShardStore`]: startup, the partition table, and shutdown.
 
 use std::{cell::RefCell, path::Path, rc::Rc};
 
@@ -36,11 +36,12 @@ use crate::store::shared::Shared;
 use crate::store::{drain, flusher, large_batches};
 use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
 
-/// The most of the cache that readers of retained files may use.
+/// The maximum size of the block cache for retained files.
 const RETAINED_BLOCK_BYTES_MAX: usize = 512 << 20;
 
-/// The data of one shard: its journal and the logs of its partitions. Belongs to one executor. Dropping it without
-/// [`shutdown`](ShardStore::shutdown) is like a crash: nothing acknowledged is lost, the next start takes longer.
+/// The data of one shard: its journal and the logs of its partitions. Belongs to one executor. Dropping it
+/// without [`shutdown`](ShardStore::shutdown) is like a crash: nothing acknowledged is lost, the next start
+/// takes longer.
 pub struct ShardStore<D: Disk> {
     pub(crate) shared: Rc<Shared<D>>,
     pub(crate) checkpoints: Rc<CheckpointLog<D>>,
@@ -49,7 +50,7 @@ pub struct ShardStore<D: Disk> {
 
 impl<D: Disk> Drop for ShardStore<D> {
     fn drop(&mut self) {
-        // Logs and what they share hold each other.
+        // Break the reference cycle between the logs and the shared state.
         self.shared.logs.borrow_mut().clear();
         self.shared.by_id.borrow_mut().clear();
         self.shared.read_ahead.borrow_mut().clear();
@@ -59,11 +60,12 @@ impl<D: Disk> Drop for ShardStore<D> {
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Opens the store of one shard with the partitions that it is to hold, and recovers what a crash left in the journal. Afterwards everything
-    /// that was ever acknowledged can be read: it is in synced segments, or in the journal and in memory as what was appended since.
-    /// Damaged partitions are offline and named in the report; the others work.
+    /// Opens the store of one shard with its `assigned` partitions, and replays the journal. Afterward every
+    /// acknowledged record is readable, either from synced segments or, like a recent append, from the
+    /// journal's cached commits. Partitions that are offline because of damage are listed in the report; the
+    /// others are served.
     ///
-    /// `data_dir` exists and is locked ([`crate::data_dir::open`]).
+    /// `data_dir` must exist and be locked ([`crate::data_dir::open`]).
     ///
     /// # Errors
     /// A failing disk, damage that cannot be assigned to partitions, or a newer format.
@@ -85,7 +87,7 @@ impl<D: Disk> ShardStore<D> {
         };
         let dir = layout.shard_dir(&data_dir, config.shard);
         if is_migrating {
-            // A migration that a crash has interrupted begins anew.
+            // A migration that a crash interrupted starts over.
             remove_stale(&disk, &dir).await?;
         } else if stored.is_some() && config.shard == 0 {
             layout.remove_abandoned(&disk, &data_dir).await?;
@@ -142,7 +144,7 @@ impl<D: Disk> ShardStore<D> {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
                 let retained = load_retained(&old_dir).await?;
                 shared.take_over_spans(&retained).await?;
-                // Shard 0 settles the spans that no shard wants.
+                // Shard 0 resolves the spans of partitions that are assigned to no shard.
                 if shard == 0 || !retained.suspects().await?.is_empty() {
                     old_retained.push(retained);
                 }
@@ -191,7 +193,8 @@ impl<D: Disk> ShardStore<D> {
         checkpoint_log.cover(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         shared.retained.remove_orphaned_indexes().await?;
-        // The mark of a failed start also outlasts a loss of the checkpoints, and a run of an older release.
+        // The marker of a failed start also survives a loss of the checkpoints, and a run of an older
+        // release.
         if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
             match disk.remove(&lost_mark).await {
                 Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
@@ -232,8 +235,9 @@ impl<D: Disk> ShardStore<D> {
         Ok((store, report))
     }
 
-    /// The loops of the store: journal writer, flusher, reading ahead, and measuring free space. The shell spawns them, once, and stops the broker when one ends with an error: then
-    /// pending data can not be made durable.
+    /// Returns the store's background loops: the journal writer, the segment writers, read-ahead and space
+    /// management. The caller spawns them once, and stops the broker if one fails, because pending data can
+    /// then not be made durable.
     pub fn run(&self) -> Vec<LocalBoxFuture<'static, Result<(), StorageError>>> {
         let (shared, checkpoints) = (self.shared.clone(), self.checkpoints.clone());
         let journal = self.shared.journal.clone();
@@ -246,23 +250,24 @@ impl<D: Disk> ShardStore<D> {
         let space = try_join(super::space::run(shared.clone()), super::reservations::run(shared.clone()));
         let space = space.map(|outcome| outcome.map(drop)).boxed_local();
         let segments = async move {
-            // Commits may wait for a large batch that nobody writes any more.
+            // Commits may be waiting for a large batch that will never be written.
             segments.await.map(|_| ()).inspect_err(|error| shared.journal.abandon(error))
         };
         vec![async move { journal.run().await }.boxed_local(), segments.boxed_local(), cold, space]
     }
 
-    /// Adds an empty partition. Cheap: directory and files come with its first flush. One that exists already is left as it is.
+    /// Adds an empty partition, or returns the existing one. This is cheap: the directory and files are
+    /// created by the first flush.
     ///
     /// # Errors
-    /// A directory of that name that belongs to another topic which exists.
+    /// A directory with that name belongs to another live topic.
     pub async fn create_partition(&self, spec: PartitionSpec) -> Result<PartitionLog<D>, StorageError> {
         if let Some(log) = self.partition(&spec.id()) {
             return Ok(log);
         }
         let directory = self.shared.topics_dir().join(directory_name(&spec.topic, spec.partition));
         let has_directory = self.shared.free_name(&directory, spec.id()).await?;
-        // Somebody else may have created it meanwhile.
+        // Another task may have created the partition meanwhile.
         if let Some(log) = self.partition(&spec.id()) {
             return Ok(log);
         }
@@ -275,11 +280,11 @@ impl<D: Disk> ShardStore<D> {
         Ok(PartitionLog { inner: log })
     }
 
-    /// Deletes a partition with its data. Readers that are under way get what they read until its files have gone.
+    /// Deletes a partition and its data. Reads in progress can succeed until the files are removed.
     ///
     /// # Errors
-    /// [`StorageError::Disk`], [`StorageError::Journal`]: some of it may be left on disk; [`crate::store::remove_gone_partitions`] takes it
-    /// away at the next start.
+    /// [`StorageError::Disk`], [`StorageError::Journal`]. Some data may remain on disk, which
+    /// [`crate::store::remove_deleted_partitions`] removes at the next start.
     pub async fn delete_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
         let status = (self.shared.config.topic_status)(*id);
@@ -288,15 +293,15 @@ impl<D: Disk> ShardStore<D> {
         self.remove_log(&log).await
     }
 
-    /// Takes a partition out of the store, and moves its directory with all its records to `strays/`, or to `reassigned/` if it is
-    /// [tiered](TopicStatus::Tiered). Nothing may append to it any more.
+    /// Takes a partition out of the store, and moves its directory with all its records to `strays/`, or to
+    /// `reassigned/` if it is [tiered](TopicStatus::Tiered). Nothing may append to it any more.
     ///
     /// # Errors
     /// [`StorageError::Disk`], [`StorageError::Journal`]: the next start sets aside what is left.
     pub async fn set_aside_partition(&self, id: &TopicIdPartition) -> Result<(), StorageError> {
         let Some(log) = self.shared.log_by_id(id) else { return Ok(()) };
         {
-            // Most of it without the lock, which would stop the flusher.
+            // Drain most spans before taking the lock, which blocks the flusher.
             log.preserve_spans().await?;
             let _lock = log.lock_flushed().await?;
             log.preserve_spans().await?;
@@ -316,7 +321,8 @@ impl<D: Disk> ShardStore<D> {
         self.remove_log(&log).await
     }
 
-    /// Records the end of a log that is marked as deleted, and removes its directory if it has one.
+    /// Durably records the deletion of a log that is marked as deleted, and removes its directory if it has
+    /// one.
     async fn remove_log(&self, log: &LogInner<D>) -> Result<(), StorageError> {
         let id = &log.id;
         let (leader_epoch, log_end) = {
@@ -341,7 +347,8 @@ impl<D: Disk> ShardStore<D> {
         Ok(())
     }
 
-    /// Tells the journal that a partition is deleted, as soon as it has room: unlike a producer nobody would come again.
+    /// Appends a partition's deletion to the journal. Waits while the journal is full, because the caller,
+    /// unlike a producer, would not retry.
     pub(super) async fn tell_deleted(
         &self,
         id: &TopicIdPartition,
@@ -358,7 +365,8 @@ impl<D: Disk> ShardStore<D> {
         let shared = &self.shared;
         let mut told = Err(JournalError::Full);
         let is_told = || {
-            // Always synced: the directory is removed durably, so the log's earlier entries must never be replayed.
+            // Always synced: the directory is removed durably, so the log's earlier entries must never be
+            // replayed.
             told = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {});
             !matches!(told, Err(JournalError::Full))
         };
@@ -372,14 +380,14 @@ impl<D: Disk> ShardStore<D> {
     }
 
     /// All partitions, in the order of their ids.
-    #[expect(clippy::disallowed_methods, reason = "they are sorted")]
+    #[expect(clippy::disallowed_methods, reason = "the ids are sorted afterward")]
     pub fn partitions(&self) -> Vec<TopicIdPartition> {
         let mut ids: Vec<TopicIdPartition> = self.shared.by_id.borrow().keys().copied().collect();
         ids.sort_unstable();
         ids
     }
 
-    /// A topic's configuration has changed.
+    /// Applies a new config to all logs of a topic.
     pub fn update_config(&self, topic_id: Uuid, config: &Rc<LogConfig>) {
         self.shared.note_tiering(config);
         for log in self.shared.logs.borrow().iter().flatten().filter(|log| log.id.topic_id == topic_id) {
@@ -387,7 +395,7 @@ impl<D: Disk> ShardStore<D> {
         }
     }
 
-    /// The configuration of all topics may have changed; a topic that `config_of` does not know keeps what it has.
+    /// Applies new configs to all logs. A topic for which `config_of` returns `None` keeps its config.
     pub fn update_configs(&self, mut config_of: impl FnMut(Uuid) -> Option<Rc<LogConfig>>) {
         for log in self.shared.logs.borrow().iter().flatten() {
             if let Some(config) = config_of(log.id.topic_id) {
@@ -397,17 +405,18 @@ impl<D: Disk> ShardStore<D> {
         }
     }
 
-    /// `producer.id.expiration.ms` has changed.
+    /// Updates `producer.id.expiration.ms`.
     pub fn set_producer_expiration(&self, expiration_ms: i64) {
         self.shared.producer_expiration_ms.set(expiration_ms);
     }
 
-    /// Waits until everything is durable that has been appended so far.
+    /// Waits until everything appended so far is durable.
     pub fn all_durable(&self) -> impl Future<Output = Result<(), StorageError>> + use<D> {
         self.durable(self.shared.journal.last_appended())
     }
 
-    /// Who hears of commits. Called from the journal's loop: must not wait, and may call the store. Replaces an earlier one.
+    /// Sets the commit observer, replacing any earlier one. It is called from the journal's loop: it must not
+    /// block, and may call the store.
     pub fn observe_commits(&self, observer: impl Fn(CommitEvent<'_>) + 'static) {
         *self.shared.commit_observer.borrow_mut() = Some(Rc::new(observer));
     }
@@ -418,30 +427,34 @@ impl<D: Disk> ShardStore<D> {
         async move { Ok(durable.await?) }
     }
 
-    /// Whether produce is accepted at present. Cheap enough to ask for every request.
+    /// Checks that appends are currently accepted. Cheap enough to call for every request.
     ///
     /// # Errors
-    /// Why it is not: low space, a failed disk, a migration, or the store is closing.
+    /// The disk is low on space or has failed, or the store is migrating or closing.
     pub fn writable(&self) -> Result<(), StorageError> {
         self.shared.check_writable(false)
     }
 
-    /// Whether there is room for more data than is under way: while not, the shell stops reading from producers.
+    /// Whether the store has capacity for more appends. While it does not, the broker stops reading from
+    /// producers.
     pub fn has_room(&self) -> bool {
         self.shared.has_room()
     }
 
-    /// Waits until there is room, or the store takes nothing at all: then waiting is of no use.
+    /// Waits until there is capacity, or until the store rejects all appends, in which case waiting would not
+    /// help.
     pub async fn wait_for_room(&self) {
         let shared = self.shared.clone();
-        // While some logs may grow, those that may not wait with them: the flusher makes room soon.
+        // While some logs may still use the reserve, appends to the others wait too: the flusher frees
+        // capacity soon.
         shared.room.wait_until(|| shared.check_writable(true).is_err() || shared.has_room()).await;
     }
 
-    /// To be called about every second: tells the time (and the time that compaction goes by), looks at the free space, syncs what `flush.ms` says, and has old data flushed.
+    /// Advances the store's clock and the wall clock for compaction, measures the free space, syncs as
+    /// `flush.ms` requires, and triggers the flush of old data. Call it about once per second.
     ///
     /// # Errors
-    /// The free space cannot be found out, or the journal has failed.
+    /// The free space cannot be determined, or the journal has failed.
     pub async fn tick(&self, now_ms: MonotonicMs, proven_ms: ProvenWallClockMs) -> Result<(), StorageError> {
         self.shared.now_ms.set(now_ms);
         self.shared.proven_ms.set(proven_ms);
@@ -467,19 +480,21 @@ impl<D: Disk> ShardStore<D> {
         Ok(self.shared.expire_spares().await?)
     }
 
-    /// Brings everything that is durable now into synced segments. For tests and tools; the flusher does it by itself when it is needed.
+    /// Flushes all durable batches to synced segments. For tests and tools; the flusher does so automatically
+    /// when needed.
     ///
     /// # Errors
-    /// As the flusher's: final.
+    /// As in the flusher, any error other than a full disk is fatal.
     pub async fn flush(&self) -> Result<(), StorageError> {
         flusher::flush_round(&self.shared, &self.checkpoints, Round::COPY_ALL).await
     }
 
-    /// Takes no more data, waits until all is durable, flushes it, writes indexes and the mark that makes the next start quick. The loops of
-    /// [`run`](ShardStore::run) have to be running; they end.
+    /// Stops accepting appends, waits until all are durable, flushes them, and writes the indexes and the
+    /// clean shutdown record, which makes the next start fast. The loops of [`run`](ShardStore::run) must be
+    /// running, and terminate.
     ///
     /// # Errors
-    /// What is not in segments then is still in the journal.
+    /// A disk error. Data that has not reached the segments is still in the journal.
     pub async fn shutdown(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         shared.switches.closing.set(true);
@@ -507,11 +522,11 @@ impl<D: Disk> ShardStore<D> {
         Ok(())
     }
 
-    /// After a change of the number of shards, once the stores of all shards are open: makes the new number count, removes what the old one left,
-    /// and lets produce in. To be called on every shard; shard 0 does the work and has to be called first.
+    /// Commits a change of the number of shards, removes the old generation, and starts to accept appends.
+    /// Call it on every shard once all stores are open, first on shard 0, which does the work.
     ///
     /// # Errors
-    /// [`StorageError::Disk`]: the next start begins the change anew.
+    /// [`StorageError::Disk`]: the next start repeats the migration.
     pub async fn finish_migration(&self) -> Result<(), StorageError> {
         let config = &self.shared.config;
         if !self.shared.switches.migrating.get() {
@@ -526,17 +541,17 @@ impl<D: Disk> ShardStore<D> {
         Ok(())
     }
 
-    /// Counts the changes of the logs' damage.
+    /// A counter that is incremented whenever the damage of a log may have changed.
     pub fn damage_changes(&self) -> u64 {
         self.shared.damage_changes.get()
     }
 
-    /// Waits until [`damage_changes`](Self::damage_changes) is not `known` any more.
+    /// Waits until [`damage_changes`](Self::damage_changes) differs from `known`.
     pub async fn damage_changed(&self, known: u64) {
         self.shared.damage_news.wait_until(|| self.damage_changes() != known).await;
     }
 
-    /// How many batches were appended since the store was opened.
+    /// The number of batches appended since the store was opened.
     pub fn appended_batches(&self) -> u64 {
         self.shared.counters.appended_batches.get()
     }
@@ -547,14 +562,15 @@ impl<D: Disk> ShardStore<D> {
         logs.iter().flatten().map(|log| (log.id, log.state.borrow().size_bytes())).collect()
     }
 
-    /// Shrinks the cache by memory that the shard uses outside the store. The cache keeps at least a quarter of its size.
+    /// Shrinks the cache by memory that the shard uses outside the store. The cache keeps at least a quarter
+    /// of its size.
     pub fn set_external_bytes(&self, bytes: usize) {
         if self.shared.external_bytes.replace(bytes) < bytes {
             self.shared.evict();
         }
     }
 
-    /// Figures of this moment. Walks over all partitions.
+    /// Returns the current statistics. Iterates over all partitions.
     pub fn stats(&self) -> StoreStats {
         let shared = &self.shared;
         let counters = &shared.counters;
@@ -615,7 +631,7 @@ impl<D: Disk> ShardStore<D> {
     }
 }
 
-/// Takes over what the directory of a partition holds that this store did not know.
+/// Recovers a new log from its existing directory, for which this store has no checkpoint.
 async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
     let found = log.survey().await?;
     match log.recover(None, Some(found), Evidence::default()).await {
@@ -638,7 +654,7 @@ fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogIn
     log
 }
 
-/// What an old generation's shard has checkpointed; `None` if it never ran.
+/// Reads the checkpoints of a shard of the old generation; `None` if it never ran.
 async fn read_old<D: Disk>(
     disk: &D,
     dir: &Path,

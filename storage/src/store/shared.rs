@@ -1,4 +1,4 @@
-//! What all logs of a shard share: journal, caches, files, switches and counters.
+//! The state that all logs of a shard share: journal, caches, files, flags and counters.
 
 use crate::{
     clock::{MonotonicMs, ProvenWallClockMs},
@@ -34,7 +34,8 @@ use std::{
     rc::Rc,
 };
 
-/// Besides what waits in the journals, so much stays free of the space that `low_space_bytes` reserves, if that is enough: for indexes, checkpoints, metadata.
+/// The part of the `low_space_bytes` reserve that stays free for indexes, checkpoints and metadata, in
+/// addition to the unflushed journal data, if the reserve is large enough.
 const RESERVE_SPARE_BYTES: u64 = 64 << 20;
 
 /// Counters since the store was opened.
@@ -44,11 +45,11 @@ pub(crate) struct Counters {
     pub appended_bytes: Cell<u64>,
     pub flush_rounds: Cell<u64>,
     pub flushed_bytes: Cell<u64>,
-    /// In whole blocks, the last one of a segment each time that it is written.
+    /// Counted in whole blocks. A segment's last block counts each time it is written.
     pub segment_written_bytes: Cell<u64>,
-    /// Of batches that were left in retained files.
+    /// Bytes of batches that were left in retained files.
     pub retained_bytes: Cell<u64>,
-    /// Of batches that went straight to segments.
+    /// Bytes of batches that were written directly to segments.
     pub direct_bytes: Cell<u64>,
     pub recycled_segments: Cell<u64>,
     pub segment_syncs: Cell<u64>,
@@ -68,19 +69,21 @@ pub(crate) fn add(counter: &Cell<u64>, n: u64) {
     counter.set(counter.get() + n);
 }
 
-/// Why the store takes no data at present.
+/// The status flags of a store, including the reasons for rejecting appends.
 #[derive(Debug, Default)]
 pub(crate) struct Switches {
     pub low_space: Cell<Option<u64>>,
-    /// What is free is needed for what was acknowledged already: not even logs with [`LogConfig::uses_reserve`](crate::LogConfig) may grow.
+    /// The free space is needed for acknowledged data, so not even logs with
+    /// [`LogConfig::uses_reserve`](crate::LogConfig) may grow.
     pub is_reserve_needed: Cell<bool>,
-    /// A flush has found no space, and none has succeeded since; the file system may say that there is plenty (quotas).
+    /// A flush ran out of space, and none has succeeded since. The file system may still report free space,
+    /// as with quotas.
     pub is_out_of_space: Cell<bool>,
     pub migrating: Cell<bool>,
     pub closing: Cell<bool>,
-    /// Many logs may be synced with the file system as a whole.
+    /// The whole file system can be synced instead of each log.
     pub can_sync_all: Cell<bool>,
-    /// The last flush found no space; not tried again before the clock has moved on.
+    /// The last flush ran out of space, and is not retried before the next tick.
     pub flush_blocked: Cell<bool>,
     /// The file system has no hard links.
     pub cannot_retain: Cell<bool>,
@@ -88,7 +91,7 @@ pub(crate) struct Switches {
     pub failed: RefCell<Option<StorageError>>,
 }
 
-/// Who hears of commits.
+/// A callback for commit events.
 pub(crate) type CommitObserver = Rc<dyn Fn(CommitEvent<'_>)>;
 
 pub(crate) struct Shared<D: Disk> {
@@ -100,19 +103,19 @@ pub(crate) struct Shared<D: Disk> {
     pub files: FileCache<D::File>,
     pub spares: RefCell<Spares>,
     pub read_ahead: RefCell<ReadAhead>,
-    /// What is to be read ahead and has not been begun.
+    /// Read-ahead reads that have not been started.
     pub pieces_wanted: RefCell<Vec<PieceRead>>,
-    /// Wakes the loop that reads ahead.
+    /// Wakes the read-ahead loop.
     pub piece_wanted: Notify,
     pub gates: Rc<DiskGates>,
     pub switches: Switches,
-    /// Counts the changes of the logs' damage, and tells of them.
+    /// Incremented whenever the damage of a log may have changed. `damage_notify` wakes the waiters.
     pub damage_changes: Cell<u64>,
     pub damage_news: Notify,
-    /// What may be written.
+    /// The format version that the store may write.
     pub format_version: Cell<FormatVersion>,
     pub counters: Counters,
-    /// Every log that ever was, by index; a deleted one leaves a hole.
+    /// All logs by index. Indexes are never reused, so a deleted log leaves a `None`.
     pub logs: RefCell<Vec<Option<Rc<LogInner<D>>>>>,
     pub by_id: RefCell<AHashMap<TopicIdPartition, LogIndex>>,
     /// Logs with batches that are not in segments, each once.
@@ -121,47 +124,47 @@ pub(crate) struct Shared<D: Disk> {
     pub frozen_commit: Cell<u64>,
     /// The newest commit that is durable.
     pub durable: Cell<u64>,
-    /// The newest commit of which all is in synced segments.
+    /// The newest commit that is entirely in synced segments.
     pub released: Cell<u64>,
-    /// The clock as the shell last told it.
+    /// The monotonic time of the last tick.
     pub now_ms: Cell<MonotonicMs>,
-    /// The time that compaction went by when the shell last told it.
+    /// The wall-clock time for compaction, as of the last tick.
     pub proven_ms: Cell<ProvenWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
     pub producers: ProducerLimit,
-    /// Memory outside the store by which the cache shrinks. Bytes.
+    /// Memory used outside the store, by which the cache shrinks.
     pub external_bytes: Cell<usize>,
     /// `counters.appended_bytes` at the last eviction.
     evicted_at_bytes: Cell<u64>,
-    /// When what was only written has to be synced, at the latest.
+    /// The deadline for syncing data that has been written but not synced.
     pub sync_due_ms: Cell<Option<MonotonicMs>>,
-    /// When compaction last looked for work.
+    /// The time at which compaction last checked for work.
     pub cleaner_looked_ms: Cell<MonotonicMs>,
-    /// Free space when it was last looked at. Bytes.
+    /// The free space at the last measurement.
     pub free_bytes: Cell<u64>,
     pub space: super::space::SpaceUse,
     pub reservations: Reservations,
-    /// When data began to wait for a flush.
+    /// The time since which data has been waiting for a flush.
     pub dirty_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the flusher.
     pub flush_wanted: Notify,
-    /// Wakes those who wait for room in cache and journal.
+    /// Wakes the tasks that wait for cache or journal capacity.
     pub room: Notify,
-    /// Wakes those who wait for an exchange of segment files to be over.
+    /// Wakes the tasks that wait for a swap of segment files to complete.
     pub swapped: Notify,
-    /// Held by whoever changes segment files: the flusher, retention, deletion, compaction.
+    /// Held while changing segment files: by the flusher, retention, deletion and compaction.
     pub maintenance: futures::lock::Mutex<()>,
     pub throttle: Throttle,
-    /// Replication, if there is any.
+    /// The observer of commits, such as replication.
     pub commit_observer: RefCell<Option<CommitObserver>>,
-    /// Large batches that go straight to segments.
+    /// Large batches that are written directly to segments.
     pub large_batches: LargeBatchQueue,
     pub retained: Rc<Retained<D>>,
     pub saturation: RefCell<Saturation>,
-    /// Wakes who waits for a commit to begin: its bytes can be read then.
+    /// Wakes the tasks that wait for a commit to be frozen, which makes its bytes readable.
     pub frozen: Notify,
-    /// Wakes those who wait until nobody writes to a log's segments.
+    /// Wakes the tasks that wait for a log's write lock.
     pub written: Notify,
     /// Partitions that recovery has found in the journal, and that other brokers hold now.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
@@ -246,14 +249,14 @@ impl<D: Disk> Shared<D> {
         self.log(index)
     }
 
-    /// A place in the table for a new log.
+    /// Reserves a slot in the table for a new log.
     pub fn reserve_log_index(&self) -> LogIndex {
         let mut logs = self.logs.borrow_mut();
         logs.push(None);
         u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the life of a process")
     }
 
-    /// Puts a log in the place that was reserved for it.
+    /// Stores a log in its reserved slot.
     pub fn publish_log(&self, log: &Rc<LogInner<D>>) {
         self.logs.borrow_mut()[log.index as usize] = Some(log.clone());
         self.by_id.borrow_mut().insert(log.id, log.index);
@@ -263,7 +266,8 @@ impl<D: Disk> Shared<D> {
         self.config.data_dir.join("topics")
     }
 
-    /// Whether appends are accepted at present; `uses_reserve`: also into the space that is to stay free.
+    /// Checks that appends are currently accepted. With `uses_reserve`, they may use the `low_space_bytes`
+    /// reserve.
     pub fn check_writable(&self, uses_reserve: bool) -> Result<(), StorageError> {
         self.check_healthy()?;
         if let Some(free_bytes) = self.switches.low_space.get()
@@ -280,7 +284,7 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// A copy of a segment must not be what makes the disk run low, nor be begun when there is no room for it.
+    /// Checks that a copy of a segment fits on the disk, and would not itself cause the low-space state.
     pub fn check_space_for_copy(&self, bytes: u64) -> Result<(), StorageError> {
         let (free_bytes, low_space_bytes) = (self.free_bytes.get(), self.config.low_space_bytes);
         let is_low = self.switches.low_space.get().is_some();
@@ -291,31 +295,32 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Some log's damage may have changed.
+    /// Signals that the damage of a log may have changed.
     pub fn damage_changed(&self) {
         add(&self.damage_changes, 1);
         self.damage_news.notify_all();
     }
 
-    /// Whether no failure has been final so far.
+    /// Returns the store's fatal error, if it has failed.
     pub fn check_healthy(&self) -> Result<(), StorageError> {
         self.switches.failed.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Whether the store's loops have to end.
+    /// Whether the store is closing or has failed, so that its loops must exit.
     pub fn is_over(&self) -> bool {
         self.switches.closing.get() || self.switches.failed.borrow().is_some()
     }
 
-    /// Writing or syncing segments has failed. Unless only space lacks, what counts as written may not be synced, and no later sync would say so: nothing may
-    /// be released, and no checkpoint written, any more. To be called before the maintenance lock is given back.
+    /// Fails the store after an error in writing or syncing segments, unless the disk is merely full. Data
+    /// that counts as written may be unsynced, and no later sync would report that, so no more commits may be
+    /// released or checkpoints written. Call it before releasing the maintenance lock.
     pub fn note_flush_error(&self, error: &StorageError) {
         if !error.is_out_of_space() {
             self.fail(error);
         }
     }
 
-    /// A failure after which nothing may be acknowledged any more.
+    /// Records a fatal error, after which nothing may be acknowledged, and wakes the waiting tasks.
     pub fn fail(&self, error: &StorageError) {
         self.switches.failed.borrow_mut().get_or_insert_with(|| error.clone());
         self.gates.close();
@@ -328,14 +333,16 @@ impl<D: Disk> Shared<D> {
         self.retained.changed.notify_all();
     }
 
-    /// A log with this config is new, or has another config or leader.
+    /// Wakes tiered storage if `config` concerns it. Called when a log is created, or its config or leader
+    /// changes.
     pub fn note_tiering(&self, config: &crate::LogConfig) {
         if config.concerns_tiering() {
             self.tiering_changed.wake();
         }
     }
 
-    /// A segment could not be written because the file system is full, which passes. Tried again when the clock has moved on.
+    /// Handles a segment write that failed on a full file system. The condition is transient, so the write is
+    /// retried at the next tick.
     pub fn note_out_of_space(&self, error: &StorageError) {
         tracing::error!(%error, "no space left for segments; produce requests are rejected until space is freed");
         self.switches.low_space.set(Some(0));
@@ -345,14 +352,14 @@ impl<D: Disk> Shared<D> {
         self.room.notify_all();
     }
 
-    /// How much has to be free for what was acknowledged already and has yet to go from the journals into segments. The other shards' journals are taken to
-    /// be as full as this one's.
+    /// The free space needed to flush acknowledged data from the journals to segments. Assumes that the other
+    /// shards' journals are as full as this one.
     pub fn needed_reserve_bytes(&self) -> u64 {
         let waiting = self.journal.pressure().used_bytes.saturating_mul(u64::from(self.config.shards));
         waiting.saturating_add(RESERVE_SPARE_BYTES).min(self.config.low_space_bytes / 2)
     }
 
-    /// Whether cache and journal have room for a little more than what is under way.
+    /// Whether the cache and the journal have capacity for more appends than those in flight.
     pub fn has_room(&self) -> bool {
         let pressure = self.journal.pressure();
         let waiting = pressure.waiting_bytes as usize;
@@ -363,8 +370,9 @@ impl<D: Disk> Shared<D> {
             && (self.throttle.admits(used) || !self.needs_flush())
     }
 
-    /// The used share of the room that appends have, 0 to 1 and more: of the cache's part that may be pinned, of the whole ring, and of what is left
-    /// in ring files that are ready, once that is little.
+    /// The utilization of the append capacity, where 1 or more means full. It is the highest of three ratios:
+    /// of the pinnable part of the cache, of the whole ring, and of the prepared ring files once they are
+    /// nearly used up.
     pub fn room_used(&self) -> f64 {
         self.room_used_at(&self.journal.pressure())
     }
@@ -375,14 +383,14 @@ impl<D: Disk> Shared<D> {
         let of_cache = (self.cache.borrow().pinned_bytes() as f64 + waiting)
             / (self.config.cache_bytes / 4 * 3).max(1) as f64;
         let of_ring = (pressure.used_bytes as f64 + waiting) / pressure.capacity_bytes as f64;
-        // Some commits' distance from the point where the journal refuses.
+        // Keep a margin of a few commits before the journal rejects appends.
         let reserve = (4 * journal.max_commit_bytes as u64).min(journal.file_bytes / 4);
         let ready = pressure.ready_bytes as f64 - waiting - reserve as f64;
         let of_ready = 1.0 - ready / (journal.file_bytes / 4) as f64;
         of_cache.max(of_ring).max(of_ready)
     }
 
-    /// The flusher has written a piece of a segment.
+    /// Accounts for a segment write, and credits it to the throttle.
     pub fn note_flushed(&self, bytes: usize, written_bytes: usize) {
         add(&self.counters.flushed_bytes, bytes as u64);
         add(&self.counters.segment_written_bytes, written_bytes as u64);
@@ -390,7 +398,7 @@ impl<D: Disk> Shared<D> {
         self.room.notify_all();
     }
 
-    /// Whether the small batches of busy logs go straight to segments at present.
+    /// Whether the small batches of busy logs are currently written directly to segments.
     pub fn is_bypassing_journal(&self) -> bool {
         // The recovery of older releases can overlook a batch that is smaller than a block.
         self.format_version.get() >= FormatVersion::V2 && self.config.journal_bypass == JournalBypass::Always
@@ -401,14 +409,15 @@ impl<D: Disk> Shared<D> {
         self.room_used() >= PRESSED_FROM
     }
 
-    /// What was only written has to be synced at this time, if any.
+    /// Schedules a sync of written data no later than `due_ms`, if given.
     pub fn note_sync_due(&self, due_ms: Option<MonotonicMs>) {
         if let Some(due_ms) = due_ms {
             self.sync_due_ms.set(Some(self.sync_due_ms.get().map_or(due_ms, |known| known.min(due_ms))));
         }
     }
 
-    /// Enforces the memory limits after an append. Appends behind one slow commit can fill most of the cache, so eviction cannot wait for it.
+    /// Enforces the memory limits after an append. Appends behind one slow commit can fill most of the cache,
+    /// so eviction cannot wait for it.
     pub fn evict_after_append(&self) {
         const EVICTIONS_PER_CACHE: u64 = 64;
         self.evict_excess_producers();
@@ -418,15 +427,16 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Drops released commits beyond the cache's bound, of which what waits to be written, other disk buffers, producer state and external memory take
-    /// their parts.
+    /// Evicts released commits beyond the cache limit. Pending journal writes, other disk buffers, producer
+    /// state and external memory count against that limit.
     pub fn evict(&self) {
         self.evicted_at_bytes.set(self.counters.appended_bytes.get());
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
         let cached = self.cache.borrow().retained_bytes();
         let read_ahead = self.read_ahead.borrow().stats().bytes;
-        // Other segment reads and writes, and evicted buffers of which an unsent response still holds a slice.
+        // Other segment reads and writes, and evicted buffers of which an unsent response still holds a
+        // slice.
         let others = self.disk.used_buffer_bytes().saturating_sub(cached + waiting + read_ahead);
         let others = others.min(self.config.cache_bytes / 2);
         let taken = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
@@ -439,7 +449,7 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Notes that an entry of `commit` has changed the log.
+    /// Records that an entry of `commit` has changed the log.
     pub fn note_changed(&self, index: LogIndex, state: &mut LogState, commit: CommitSeq) {
         let changed = state.changed_in(commit.0);
         if changed.is_first_in_commit {

@@ -1,25 +1,27 @@
 //! Free disk space: when it is measured, and when the store stops accepting records.
 //!
-//! Data that is not yet in segments counts as used. A small volume can fill up between two ticks, so space is also measured after a number of bytes.
-//! While [reservations](super::reservations) can still be released, appends wait instead of being rejected.
+//! Data that is not yet in segments counts as used. A small volume can fill up between two ticks, so space is
+//! also measured after a number of bytes. While [reservations](super::reservations) can still be released,
+//! appends wait instead of being rejected.
 
 use super::shared::Shared;
 use crate::{clock::MonotonicMs, disk::Disk, error::StorageError, wake::Notify};
 use futures::future::select;
 use std::{cell::Cell, pin::pin, rc::Rc};
 
-/// The shards of a disk together use at most twice this fraction of `low_space_bytes` between two measurements …
+/// Between two measurements, the shards of a disk together use at most twice this fraction of
+/// `low_space_bytes`.
 const RESERVE_FRACTION: u64 = 8;
-/// … or of the space above it, if that is more.
+/// This fraction of the space above `low_space_bytes` applies instead, if it is larger.
 const HEADROOM_FRACTION: u64 = 64;
 const INTERVAL_BYTES_MIN: u64 = 256 << 10;
 /// How long appends wait for the release of reservations. A stalled shard must not block the others.
 const RELEASE_TIMEOUT_MS: i64 = 5_000;
 
-/// What a shard has used since it last measured the free space.
+/// Tracks the space that a shard has used since it last measured the free space.
 #[derive(Default)]
 pub(crate) struct SpaceUse {
-    /// Appended or preallocated since the store was opened.
+    /// Bytes appended or preallocated since the store was opened.
     used_bytes: Cell<u64>,
     /// `used_bytes` when the last measurement began.
     measured_at_bytes: Cell<u64>,
@@ -29,7 +31,7 @@ pub(crate) struct SpaceUse {
     headroom_bytes: Cell<u64>,
     /// This shard's part of the device's unflushed bytes.
     published_bytes: Cell<u64>,
-    /// Since when appends have been waiting for the release of reservations.
+    /// The time at which appends began to wait for the release of reservations.
     awaits_release_since_ms: Cell<Option<MonotonicMs>>,
     /// Wakes the loops that measure space and release reservations.
     pub wanted: Notify,
@@ -72,7 +74,7 @@ pub(super) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
         if shared.is_over() {
             return shared.check_healthy();
         }
-        // The next tick reports a lasting error.
+        // The next tick reports a persistent error.
         let _ = shared.check_space().await;
     }
 }
@@ -98,7 +100,7 @@ impl<D: Disk> Shared<D> {
         let was_low = self.switches.low_space.get().is_some();
         let awaits_space = self.switches.is_out_of_space.get() && self.durable.get() > self.released.get()
             || self.large_batches.awaits_space();
-        // Some distance between the two marks, so that the state does not flap.
+        // Apply hysteresis, so that the state does not flap.
         let mark = if was_low { limit + limit / 16 } else { limit };
         let is_short = awaits_space || available < mark;
         // Space may have been reserved or released during the measurement.
@@ -137,7 +139,8 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Starts or stops holding appends until the volume's reservations are released. Returns whether they are held.
+    /// Starts or stops blocking appends until the volume's reservations are released. Returns whether they
+    /// are blocked.
     fn await_release(&self, could_help: bool) -> bool {
         let (since_ms, now_ms) = (&self.space.awaits_release_since_ms, self.now_ms.get());
         if could_help && since_ms.get().is_none() {
@@ -150,7 +153,7 @@ impl<D: Disk> Shared<D> {
         since_ms.get().is_some()
     }
 
-    /// Tells the other shards of the disk how much this one has yet to write to segments, and returns the sum.
+    /// Publishes this shard's unflushed bytes to the other shards of the disk, and returns the sum.
     fn publish_unflushed(&self) -> u64 {
         let bytes = self.cache.borrow().pinned_bytes() as u64 + self.journal.pressure().waiting_bytes;
         let before = self.space.published_bytes.replace(bytes);

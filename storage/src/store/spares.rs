@@ -1,6 +1,8 @@
-//! Which files of deleted segments are kept to be written again, and for how long. Pure; see [`recycle`](crate::partition::recycle).
+//! The pool of deleted segment files that are kept for reuse. Performs no I/O; see
+//! [`recycle`](crate::partition::recycle).
 //!
-//! A log keeps as many as it has filled segments lately. So it holds no space that it would not take again soon, and a log that grows slowly keeps none.
+//! A log keeps one file per recently filled segment. So it holds only space that it would soon allocate
+//! again, and a log that grows slowly keeps none.
 
 use crate::{clock::MonotonicMs, store::cache::LogIndex, types::Offset};
 use std::collections::{BTreeMap, VecDeque};
@@ -8,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// The file of a deleted segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Spare {
-    /// That of the segment.
+    /// The base offset of the deleted segment.
     pub base_offset: Offset,
     pub bytes: u64,
 }
@@ -21,25 +23,24 @@ pub(crate) struct Spares {
 
 #[derive(Debug, Default)]
 struct OfLog {
-    /// When it has filled segments, oldest first.
+    /// The times at which the log filled segments, oldest first.
     filled_ms: VecDeque<MonotonicMs>,
     files: VecDeque<Spare>,
 }
 
 impl Spares {
-    /// A log has filled a segment. Answers the file for its next one, if there is any.
+    /// Records that a log has filled a segment. Returns a spare file for its next segment, if it has one.
     pub fn filled(&mut self, log: LogIndex, now_ms: MonotonicMs) -> Option<Spare> {
         let of_log = self.by_log.entry(log).or_default();
         of_log.filled_ms.push_back(now_ms);
         of_log.files.pop_front()
     }
 
-    /// Whether the log has use for another file.
+    /// Whether the log should keep another spare file.
     pub fn is_wanted(&self, log: LogIndex) -> bool {
         self.by_log.get(&log).is_some_and(|of_log| of_log.files.len() < of_log.filled_ms.len())
     }
 
-    /// The log has another file.
     pub fn kept(&mut self, log: LogIndex, file: Spare) {
         self.by_log.entry(log).or_default().files.push_back(file);
     }
@@ -55,7 +56,8 @@ impl Spares {
         Some((*log, of_log.files.pop_front()?))
     }
 
-    /// Forgets what was filled `lately_ms` ago or earlier. Answers the files that are too many then.
+    /// Expires the segments that were filled at least `window_ms` ago. Removes and returns the files that
+    /// become surplus.
     pub fn expire(&mut self, now_ms: MonotonicMs, lately_ms: i64) -> Vec<(LogIndex, Spare)> {
         let mut surplus = Vec::new();
         self.by_log.retain(|log, OfLog { filled_ms, files }| {

@@ -1,7 +1,7 @@
 //! Partition directories that belong to no log of this broker.
 //!
-//! Those of a topic whose deletion is recorded are removed. Those that the metadata does not account for are moved to `strays/<number>/`,
-//! where only an operator deletes them.
+//! The directories of deleted topics are removed. Those unknown to the metadata are moved to
+//! `strays/<number>/`, where only an operator deletes them.
 
 use crate::{
     disk::Disk,
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// What a look through the partition directories found and did.
+/// The result of a scan of the partition directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StrayReport {
     /// Directories of deleted topics, removed.
@@ -24,9 +24,10 @@ pub struct StrayReport {
     pub unidentified: Vec<String>,
 }
 
-/// Removes the directories of deleted topics and what earlier deletions left behind, and sets aside those of unknown partitions.
-/// `status` gets a directory's name and topic id. Directories with the name of a wanted partition are left to its store. For the whole data
-/// directory: call it once at start, before the shards' stores open.
+/// Removes the directories of deleted topics and the remains of earlier deletions, and sets aside the
+/// directories of unknown partitions. `status` is called with a directory's name and topic id. Directories
+/// with the name of an assigned partition are left to its store. Call it once per data directory at startup,
+/// before the shards' stores open.
 ///
 /// # Errors
 /// [`StorageError::Disk`].
@@ -66,8 +67,8 @@ pub async fn remove_gone_partitions<D: Disk>(
 }
 
 impl<D: Disk> Shared<D> {
-    /// Frees the name of a directory for partition `id`, if another topic has it or its topic id cannot be read. Returns whether the
-    /// directory exists and belongs to `id`.
+    /// Frees the name of a directory for partition `id`, if another topic has it or its topic id cannot be
+    /// read. Returns whether the directory exists and belongs to `id`.
     pub(crate) async fn free_name(
         &self,
         directory: &Path,
@@ -107,7 +108,8 @@ impl<D: Disk> ShardStore<D> {
         self.shared.stray_partitions.get()
     }
 
-    /// Counts the data directory's strays again, which an operator may have deleted. Only its first shard does.
+    /// Recounts the data directory's strays, which an operator may have deleted. Does nothing except on
+    /// shard 0.
     ///
     /// # Errors
     /// [`StorageError::Disk`].
@@ -126,7 +128,7 @@ impl<D: Disk> ShardStore<D> {
 
 pub(crate) const STRAYS: &str = "strays";
 
-/// Directory `number` of those that hold stray partitions; none for 0.
+/// The path `strays/<number>`; `None` for 0.
 pub fn strays_directory(data_dir: &Path, number: u64) -> Option<PathBuf> {
     (number > 0).then(|| data_dir.join(STRAYS).join(number.to_string()))
 }
@@ -146,7 +148,8 @@ pub(super) async fn latest_strays<D: Disk>(disk: &D, data_dir: &Path) -> Result<
     Ok(data_dir.join(STRAYS).join(number.to_string()))
 }
 
-/// Moves a directory to the newest [`strays_directory`], or to a new one if its name is taken there. Durable when it returns.
+/// Moves a directory to the newest [`strays_directory`], or to a new one if its name is taken there. Durable
+/// when it returns.
 pub(super) async fn set_aside<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -190,7 +193,7 @@ pub async fn has_partitions<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, 
     Ok(!directories(disk, &data_dir.join("topics")).await?.is_empty())
 }
 
-/// Other than those that are being deleted.
+/// The names of the subdirectories of `parent`, except those that are being deleted.
 pub(super) async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<String>, StorageError> {
     let entries = match disk.list(parent).await {
         Err(error) if error.is_not_found() => Vec::new(),
@@ -203,8 +206,8 @@ pub(super) async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<
         .collect())
 }
 
-/// Moves each partition directory for which `is_held(name, topic id)` is false to `target`, where nothing deletes it.
-/// Returns the new paths. Call it at start, before [`remove_gone_partitions`].
+/// Moves each partition directory for which `is_assigned(name, topic id)` is false to `target`, where nothing
+/// deletes it. Returns the new paths. Call it at startup, before [`remove_deleted_partitions`].
 ///
 /// # Errors
 /// [`StorageError::Disk`].

@@ -1,12 +1,16 @@
-//! Thousands of logs with little data each: written one by one, but synced with the file system as a whole.
+//! Group sync: thousands of logs with little data each are written individually, but synced with one
+//! `syncfs`.
 //!
-//! To sync a file costs a disk operation or two and a wake-up of a kernel's worker, whatever it holds; the first flush of a log has four such syncs, of
-//! directories and the metadata file too. Done for each of 10,000 logs they take ten seconds, in which the journal's ring fills up. `syncfs` writes all inodes and directories
-//! that have changed, side by side, and flushes the disk once.
+//! Syncing a file costs one or two disk operations and a kernel worker wakeup, regardless of its size. The
+//! first flush of a log needs four syncs, including those of directories and the metadata file. For 10,000
+//! logs they take ten seconds, during which the journal's ring fills up. `syncfs` writes all dirty inodes and
+//! directories in parallel, and flushes the disk once.
 //!
-//! Logs go in groups. A group's logs are taken for writing all at once or not at all, without waiting: a large batch of one may be what a commit waits for
-//! ([`large_batches`](super::large_batches)), and what another waits for may be behind that commit. They are given back when all is durable, because whoever writes to a log next
-//! takes everything below the end of its segment for durable.
+//! The write locks of a group are acquired in one step without waiting, and busy logs are skipped. Waiting
+//! could deadlock: a commit may be waiting for a large batch of one log
+//! ([`large_batches`](super::large_batches)), while the writer of another waits for that commit. The locks
+//! are released when everything is durable, because the next writer assumes that all data below the end of
+//! the segment is.
 
 use crate::{
     disk::{Disk, DiskFile, NameStep},
@@ -23,14 +27,15 @@ use crate::{
 };
 use std::{cell::RefCell, rc::Rc};
 
-/// Logs that are synced at once. They are held as long as that takes.
+/// The maximum number of logs per sync. They stay locked until it completes.
 const GROUP_LOGS: usize = 1024;
-/// The same for logs without files, unless room is short: a commit waits behind the sync of all their new inodes.
+/// The maximum number of logs without files per sync while commits are frequent and capacity is ample: a
+/// commit waits behind the sync of all their new inodes.
 const NEW_LOGS_BESIDE_COMMITS: usize = 16;
-/// A log that has more to be written is worth a sync of its own. Bytes.
+/// A log with more unflushed data than this is synced individually.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
-/// Writes and syncs what those of the logs hold of commits up to `up_to` for which it is worth it; answers the others.
+/// Flushes the commits up to `up_to` for those logs that benefit from a group sync. Returns the other logs.
 pub(super) async fn flush<D: Disk>(
     shared: &Rc<Shared<D>>,
     logs: Vec<Rc<LogInner<D>>>,
@@ -62,12 +67,12 @@ fn logs_per_sync<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> usize
     new.nth(NEW_LOGS_BESIDE_COMMITS).filter(|_| shared.creates_files_slowly()).unwrap_or(logs.len())
 }
 
-/// Whether so many logs are to be synced with the file system as a whole.
+/// Whether this many logs should be synced with one `syncfs`.
 fn is_worth_it<D: Disk>(shared: &Shared<D>, logs: usize) -> bool {
     shared.switches.can_sync_all.get() && logs >= shared.config.sync_together_from.max(1)
 }
 
-/// Syncs what recovery has taken over from the segments of these logs.
+/// Syncs the data that recovery has accepted from the segments of `logs`.
 pub(super) async fn sync_recovered<D: Disk>(
     shared: &Shared<D>,
     logs: &[Rc<LogInner<D>>],
@@ -75,7 +80,7 @@ pub(super) async fn sync_recovered<D: Disk>(
     let alone = match logs {
         [first, ..] if is_worth_it(shared, logs.len()) => {
             shared.disk.sync_all(&shared.topics_dir()).await?;
-            // Its own sync is what surely flushes the disk.
+            // Only the sync of a file is guaranteed to flush the disk's cache.
             std::slice::from_ref(first)
         }
         logs => logs,
@@ -88,7 +93,7 @@ pub(super) async fn sync_recovered<D: Disk>(
     .await
 }
 
-/// Flushes these logs; answers those that somebody else is writing to.
+/// Flushes a group of logs. Returns the logs that were skipped because they have another writer.
 async fn flush_group<D: Disk>(
     shared: &Shared<D>,
     group: &[Rc<LogInner<D>>],
@@ -96,7 +101,7 @@ async fn flush_group<D: Disk>(
 ) -> Result<Vec<Rc<LogInner<D>>>, StorageError> {
     let (mut taken, mut busy, mut held) = (Vec::new(), Vec::new(), Vec::new());
     for log in group {
-        // Since the groups were formed, a commit may have begun to wait for it.
+        // Since the groups were formed, a commit may have begun to wait for this log.
         let is_awaited = log.state.borrow().has_pending_large_batch();
         match if is_awaited { None } else { log.try_writing() } {
             None => busy.push(Rc::clone(log)),
@@ -119,12 +124,12 @@ async fn flush_group<D: Disk>(
         Ok(()) => for_each(&taken, shared.config.logs_at_once(PARTITIONS_AT_ONCE), write).await,
         failed => failed,
     };
-    // Also what was done before something failed: nobody comes back to it.
+    // Sync even after an error, because nothing else would sync the completed writes.
     sync(shared, written.take()).await?;
     outcome.map(|()| busy)
 }
 
-/// Creates directories and first segments where there are none, whose names become durable with what is written then.
+/// Creates missing directories and first segments. Their names become durable with the group's sync.
 async fn create_files<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> Result<(), StorageError> {
     shared.retained.sync_tombstones().await?;
     let has_directory = |log: &&Rc<LogInner<D>>| log.state.borrow().has_directory;
@@ -148,12 +153,13 @@ async fn create_files<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> 
     Ok(())
 }
 
-/// Makes all durable; `written` is one of the files that were written.
+/// Syncs the file system. `written` is any one of the files that were written.
 async fn sync<D: Disk>(shared: &Shared<D>, written: Option<Rc<D::File>>) -> Result<(), StorageError> {
     shared.disk.sync_all(&shared.topics_dir()).await?;
     add(&shared.counters.segment_syncs, 1);
     if let Some(file) = written {
-        // A file system none of whose own data has changed may leave out the flush of the disk. A file's sync never does.
+        // A file system whose metadata is unchanged may skip flushing the disk's cache. The sync of a file
+        // never does.
         file.sync_data().await?;
         add(&shared.counters.segment_syncs, 1);
     }
@@ -161,7 +167,8 @@ async fn sync<D: Disk>(shared: &Shared<D>, written: Option<Rc<D::File>>) -> Resu
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Whether the log has little to be written of commits up to `up_to`, nothing that a commit waits for, and nothing left to be tidied up.
+    /// Whether the log has only a little unflushed data in the commits up to `up_to`, and no large batches
+    /// that block a commit or await cleanup.
     fn goes_with_others(&self, up_to: u64) -> bool {
         let state = self.state.borrow();
         let mut bytes = 0;
@@ -173,7 +180,8 @@ impl<D: Disk> LogInner<D> {
         bytes > 0 && is_little && state.large_batches.is_none() && state.is_online()
     }
 
-    /// Writes all batches of commits up to `up_to`. A segment that is full is closed durably; all else is not durable yet.
+    /// Writes all batches of the commits up to `up_to`. A full segment is closed durably; everything else is
+    /// left unsynced.
     async fn write_with_others(
         &self,
         up_to: u64,
@@ -183,7 +191,8 @@ impl<D: Disk> LogInner<D> {
             if !self.state.borrow().segments.is_empty() {
                 return self.roll().await;
             }
-            // Its file was created with those of the others. One that had its name before is not it.
+            // `create_files` has created the file. Evict any cached handle to an earlier file of the same
+            // name.
             let new = SegmentMeta::new(self.state.borrow().written_end);
             self.shared.files.remove(self.segment_key(&new));
             self.state.borrow_mut().segment_opened();

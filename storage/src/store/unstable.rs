@@ -1,21 +1,21 @@
-//! What keeps readers of committed records from all that is committed: transactions without an end.
+//! Reporting of partitions whose open transactions hold back `read_committed` consumers.
 
 use crate::{disk::Disk, store::shard_store::ShardStore, types::TopicIdPartition};
 
-/// A log whose last stable offset is not its high watermark.
+/// A log with an open transaction, or whose last stable offset is below its high watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnstablePartition {
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Since when its oldest open transaction has been open: since its first batch was appended here, or, if it was open when the store was opened, since the
-    /// timestamp of its last batch by then. Milliseconds since the epoch. None if each has an end, which is about to be committed.
+    /// The start of the oldest open transaction, in milliseconds since the Unix epoch: the time at which its
+    /// first batch was appended here or, if it was already open at startup, the timestamp of its last batch
+    /// by then. `None` if every transaction has a marker that is about to be committed.
     pub open_since_ms: Option<i64>,
-    /// Offsets from the last stable one to the high watermark.
+    /// The high watermark minus the last stable offset.
     pub held_back: i64,
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// The logs that readers of committed records cannot read up to the high watermark.
+    /// The logs that `read_committed` consumers cannot read up to the high watermark.
     pub fn unstable_partitions(&self) -> Vec<UnstablePartition> {
         let logs = self.shared.logs.borrow();
         let unstable = logs.iter().flatten().filter_map(|log| {

@@ -1,4 +1,4 @@
-//! Append, read, flush, roll, restart.
+//! Tests of appends, reads, flushes, segment rolls and restarts.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;
@@ -63,14 +63,14 @@ fn what_a_crash_left_in_the_journal_is_served_at_once_and_goes_into_segments_lat
     let specs: Vec<_> = (0..20).map(|p| spec(p, &log_config)).collect();
     let mut disk = SimDisk::new(2);
     let mut expected = vec![Vec::new(); specs.len()];
-    // Nothing makes the flusher run.
+    // The journal and the cache are large enough that the flusher never runs.
     let mut config = small_store_config(0, 1);
     config.journal = JournalConfig { file_bytes: 1 << 20, initial_files: 8, max_files: 16, ..config.journal };
     config.cache_bytes = 4 << 20;
     for life in 0..3 {
         let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
         assert_eq!(run.report.replayed_batches, life * specs.len() as u64);
-        assert_eq!(directories(&mut run, &disk), 0, "a start writes no segments");
+        assert_eq!(directories(&mut run, &disk), 0, "recovery writes no segments");
         for (spec, expected) in specs.iter().zip(&mut expected) {
             let log = run.log(spec);
             assert_eq!(run.read_all(&log, Offset(0), 4096), *expected);
@@ -92,7 +92,7 @@ fn what_a_crash_left_in_the_journal_is_served_at_once_and_goes_into_segments_lat
         let log = run.log(spec);
         assert_eq!(run.read_all(&log, Offset(0), 4096), *expected);
     }
-    assert_eq!(run.report.replayed_batches, 0, "what was flushed is not replayed");
+    assert_eq!(run.report.replayed_batches, 0, "flushed batches are not replayed");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_broker_that_is_killed_again_and_again_does_not_let_its_journal_grow() {
         let outcome = append(&log, &batch).unwrap();
         run.pool.run_until(run.store.durable(outcome.commit)).unwrap();
         let files = run.pool.run_until(disk.list(journal)).unwrap().len();
-        assert!(files <= small_store_config(0, 1).journal.max_files + 1, "{files} files in life {life}");
+        assert!(files <= small_store_config(0, 1).journal.max_files + 1, "{files} files after restart {life}");
         drop(run);
         disk = disk.crash(Survival::Everything, life);
     }

@@ -1,4 +1,5 @@
-//! The small batches of busy logs are written once, with one write per log and commit.
+//! Tests of journal bypass: the small batches of busy logs are written once, with one write per log and
+//! commit.
 
 use crate::harness::*;
 use futures::{FutureExt, task::LocalSpawnExt};
@@ -49,7 +50,8 @@ impl Producer {
                 run.pool.run_until(run.store.durable(commits.pop_front().unwrap())).unwrap();
             }
             if request % 10 == 9 {
-                // A simulated write takes the same time at any size, so creating a segment would take as long as filling one.
+                // A simulated write takes the same time at any size, so creating a segment would take as long
+                // as filling one.
                 run.settle();
             }
             run.pool.run_until(run.store.wait_for_room());
@@ -185,7 +187,7 @@ fn retention_of_the_only_segment_may_meet_its_roll_at_any_moment() {
         run.pool.run_until(run.store.flush()).unwrap();
         run.store
             .update_config(spec.topic_id, &Rc::new(LogConfig { retention_ms: 1, ..(*spec.config).clone() }));
-        // The segment has no room for these.
+        // This batch does not fit in the segment.
         let new = batch(BatchOptions::default(), 1, 1, 200_000, NOW);
         append(&log, &new).unwrap();
         (0..delay).for_each(|_| run.pool.run_until(yield_now()));

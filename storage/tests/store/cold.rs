@@ -1,4 +1,4 @@
-//! Readers of old data: what they cost, what they share, and whom they leave alone.
+//! Tests of cold reads: read-ahead, sharing between readers, and isolation from commits and the tail cache.
 
 use crate::harness::*;
 use futures::{FutureExt, future::join};
@@ -11,11 +11,11 @@ use storage::{
     wake::yield_now,
 };
 
-/// Large enough for some pieces of read-ahead.
+/// Large enough for several read-ahead pieces.
 const LOG_BYTES: usize = 3 << 20;
 const BATCH_VALUE_BYTES: usize = 10_000;
 
-/// A store with a log of [`LOG_BYTES`] in segments, none of it in memory, and what the log holds.
+/// Returns a store with an uncached log of [`LOG_BYTES`] in segments, and the log's content.
 fn cold_log(read_ahead_bytes: usize) -> (Run, PartitionLog<SimDisk>, Vec<u8>) {
     cold_log_on(&SimDisk::new(1), read_ahead_bytes)
 }
@@ -88,7 +88,7 @@ fn a_scan_leaves_the_tail_in_memory() {
     let reads = |run: &Run| (run.store.stats().cache_reads, run.store.stats().cold_reads);
     let (cache_reads, cold_reads) = reads(&run);
     let read = log.read(tail, log.offsets().high_watermark, 100_000, true).now_or_never();
-    assert_eq!(read.expect("memory does not wait").unwrap().slices.len(), 1);
+    assert_eq!(read.expect("a cached read completes immediately").unwrap().slices.len(), 1);
     assert_eq!(reads(&run), (cache_reads + 1, cold_reads));
 }
 
@@ -134,7 +134,7 @@ fn a_read_that_is_given_up_half_way_does_not_hold_up_others() {
     let end = log.offsets().high_watermark;
     let mut given_up = 0;
     for n in 0..200 {
-        // Polled once or twice, then dropped, as when a client goes away.
+        // Polled once or twice, then dropped, as when a client disconnects.
         let mut read = Box::pin(log.read(Offset(n % end.0), end, 1 << 20, true));
         let is_done = (0..=n % 2).any(|_| run.pool.run_until(async { futures::poll!(&mut read).is_ready() }));
         given_up += u32::from(!is_done);
@@ -143,29 +143,31 @@ fn a_read_that_is_given_up_half_way_does_not_hold_up_others() {
     assert!(run.read_all(&log, Offset(0), 50_000) == expected);
 }
 
-/// Lets all others get on by some steps.
+/// Lets the other tasks run for several polls.
 async fn give_way() {
     for _ in 0..20 {
         yield_now().await;
     }
 }
 
-/// Reads at different places that come at once: four in each of three segments.
+/// The number of concurrent reads: four at different offsets in each of three segments.
 const READS: i64 = 12;
-/// Batches that fill a segment, and those between two of the reads: none is cut short by a segment's end.
+/// The batches per segment, and between two reads, chosen so that no read is shortened by the end of a
+/// segment.
 const SEGMENT_BATCHES: i64 = 104;
 const BATCHES_BETWEEN_READS: i64 = 25;
-/// Two of them are more than the 256 KiB that may be under way beside a commit, and all of them less than the disk takes otherwise.
+/// Two such reads exceed the 256 KiB allowed in flight during a commit, and all of them fit within the normal
+/// limit.
 const LARGE_READ_BYTES: usize = 200_000;
-/// Three of them are less than 256 KiB, and four more.
+/// Three such reads fit in 256 KiB, and four do not.
 const SMALL_READ_BYTES: usize = 80_000;
 
-/// A store with a cold log, which counts the reads at its disk and can hold back the writes there.
+/// A store with a cold log, on a disk that counts concurrent reads and can block writes.
 struct WatchedStore {
     run: Run,
     log: PartitionLog<SimDisk>,
     is_write_held: Rc<Cell<bool>>,
-    /// The most reads that were at the disk at once.
+    /// The highest number of concurrent disk reads.
     most_reading: Rc<Cell<i64>>,
     now_ms: i64,
 }
@@ -194,14 +196,14 @@ impl WatchedStore {
                 .boxed_local()
             }
         });
-        // So that the indexes are in memory, and nothing else after a tick.
+        // Load the indexes. The following tick drops everything else from memory.
         run.read_all(&log, Offset(0), 100_000);
         let mut store = Self { run, log, is_write_held, most_reading, now_ms: NOW };
         store.tick();
         store
     }
 
-    /// What a shell does every second. Here a minute goes by, so that pieces which have been read leave the memory, too.
+    /// Ticks the store. The clock advances by a minute, so that the read-ahead pieces expire too.
     fn tick(&mut self) {
         self.now_ms += 60_000;
         self.run
@@ -211,14 +213,14 @@ impl WatchedStore {
         self.run.settle();
     }
 
-    /// Makes a batch durable, and with it a commit.
+    /// Completes one commit with a single batch.
     fn commit(&mut self) {
         self.run.append_durably(&self.log, &batch(BatchOptions::default(), 0, 1, 1000, NOW));
-        // The flusher reads, too.
+        // Let the flusher finish, because it reads too.
         self.run.settle();
     }
 
-    /// How many of [`READS`] are at the disk at once, at most.
+    /// Issues [`READS`] reads concurrently, and returns the peak number in flight at the disk.
     fn most_reads_at_the_disk(&mut self, max_bytes: usize) -> i64 {
         self.most_reading.set(0);
         let end = self.log.offsets().high_watermark;
@@ -230,16 +232,16 @@ impl WatchedStore {
         self.most_reading.get()
     }
 
-    /// The same while a commit is under way.
+    /// Like `peak_concurrent_reads`, while a commit is in flight.
     fn most_reads_beside_a_commit(&mut self, max_bytes: usize) -> i64 {
-        // The journal has its file then.
+        // Ensure that the journal has an active file.
         self.commit();
         self.is_write_held.set(true);
         let appended = append(&self.log, &batch(BatchOptions::default(), 1, 1, 1000, NOW)).unwrap();
-        // The commit begins.
+        // Let the commit start.
         self.run.pool.run_until(give_way());
         let most = self.most_reads_at_the_disk(max_bytes);
-        assert!(self.run.store.durable(appended.commit).now_or_never().is_none(), "it is still there");
+        assert!(self.run.store.durable(appended.commit).now_or_never().is_none(), "the commit is still in flight");
         self.is_write_held.set(false);
         let durable = self.run.store.durable(appended.commit);
         self.run.pool.run_until(durable).unwrap();
@@ -251,7 +253,7 @@ impl WatchedStore {
 fn reads_leave_the_disk_to_a_commit() {
     assert_eq!(WatchedStore::open().most_reads_at_the_disk(LARGE_READ_BYTES), READS);
     assert_eq!(WatchedStore::open().most_reads_beside_a_commit(LARGE_READ_BYTES), 1);
-    assert_eq!(WatchedStore::open().most_reads_beside_a_commit(SMALL_READ_BYTES), 3, "256 KiB at once");
+    assert_eq!(WatchedStore::open().most_reads_beside_a_commit(SMALL_READ_BYTES), 3, "256 KiB in flight");
 }
 
 #[test]
@@ -265,11 +267,11 @@ fn reads_come_back_as_soon_as_a_lone_commit_is_over() {
 
 #[test]
 fn reads_leave_the_disk_to_commits_that_follow_each_other_closely_until_these_have_stopped() {
-    // As many as in `DiskGates`.
+    // The same threshold as in `DiskGates`.
     const MANY_COMMITS: usize = 20;
     let mut store = WatchedStore::open();
     (1..MANY_COMMITS).for_each(|_| store.commit());
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "not yet many");
+    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "below the threshold");
     store.tick();
     store.tick();
 
@@ -277,14 +279,14 @@ fn reads_leave_the_disk_to_commits_that_follow_each_other_closely_until_these_ha
     assert_eq!(
         store.most_reads_at_the_disk(LARGE_READ_BYTES),
         1,
-        "no commit is under way, but the next is near"
+        "no commit is in flight, but one is expected soon"
     );
     store.tick();
-    // Its end opens the gate no more than the tick does.
+    // Neither the tick nor the end of this commit lifts the limit.
     store.commit();
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), 1, "there were many in the last second");
+    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), 1, "the previous tick had many commits");
     store.tick();
-    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "a whole second had few");
+    assert_eq!(store.most_reads_at_the_disk(LARGE_READ_BYTES), READS, "a whole tick had few commits");
 }
 
 #[test]
@@ -310,7 +312,7 @@ fn what_is_read_while_the_log_is_cut_is_not_served_later() {
             let outcome = run.append_durably(&log, &bytes);
             expected.extend(stored(&bytes, outcome.base_offset));
         }
-        // Until nothing of it is in the tail cache.
+        // Evict the new batches from the tail cache.
         let other = run.log(&specs[1]);
         for value in 0..100 {
             run.append_durably(&other, &batch(BatchOptions::default(), value, 1, 4000, NOW));

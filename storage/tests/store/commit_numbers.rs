@@ -1,4 +1,5 @@
-//! A truncation excludes earlier commits from replay by their numbers, which the journal can reuse.
+//! Tests of reused commit numbers: a truncation excludes earlier commits from replay by their numbers, which
+//! the journal can reuse.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;

@@ -1,4 +1,4 @@
-//! Compaction as a user sees it: what stays, what goes, and when.
+//! Tests of compaction: which records are kept or removed, and when.
 
 use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions};
@@ -23,7 +23,7 @@ fn put(run: &mut Run, key: u64, value: Option<&[u8]>, timestamp: i64) -> i64 {
     run.append_durably(&log, &builder.build().unwrap()).base_offset.0
 }
 
-/// Closes the active segment by a record of a key that nothing else has.
+/// Rolls the active segment by appending a large record with a reserved key.
 fn close_segment(run: &mut Run, timestamp: i64) -> i64 {
     put(run, u64::MAX, Some(&[0; 4000]), timestamp)
 }
@@ -58,8 +58,8 @@ fn each_key_stays_once_and_small_segments_become_one_also_after_a_restart() {
         let log = only_log(&run);
         assert_eq!(log.offsets(), offsets);
         assert_eq!(run.rows(&log), found);
-        assert_eq!(run.clean(NOW).unwrap(), None, "what is clean is remembered");
-        // Reads from the middle find their way by the index, and by the gaps.
+        assert_eq!(run.clean(NOW).unwrap(), None, "the clean end survives a restart");
+        // Reads from any offset must work, through the index and across gaps.
         for from in 0..offsets.high_watermark.0 {
             let read = rows(&run.read_all(&log, Offset(from), 3000));
             let expected: Vec<_> = found.iter().filter(|row| row.offset >= from).cloned().collect();
@@ -118,7 +118,7 @@ fn a_deleted_key_is_told_for_as_long_as_configured_and_then_forgotten() {
     };
     assert_eq!(of_key(run.rows(&log)), [tombstone]);
 
-    // The next pass comes before the horizon, the one after that behind it.
+    // The first of these passes runs just before the delete horizon, and the second at it.
     for (now, left) in [(NOW + 999, vec![tombstone]), (NOW + 1_000, vec![])] {
         close_segment(&mut run, NOW);
         run.clean(now).unwrap().unwrap();
@@ -144,7 +144,8 @@ fn young_records_are_left_alone_and_old_ones_do_not_wait_for_ever() {
     let report = run.clean(NOW + 10_000).unwrap().unwrap();
     assert_eq!(report.clean_end, Offset(2), "the active segment is left out");
 
-    // Without a lag that is too long: a ratio that is never reached, and an active segment that nothing closes.
+    // Only the maximum lag can trigger compaction: the dirty ratio is never reached, and nothing else rolls
+    // the active segment.
     let config = LogConfig { min_cleanable_dirty_ratio: 1.0, max_compaction_lag_ms: 5_000, ..compacted() };
     let disk = SimDisk::new(6);
     let mut run = open_compacted(&disk, config.clone());
@@ -195,7 +196,7 @@ fn compact_and_delete_does_both() {
     let found = run.rows(&log);
     let clean = found.iter().filter(|row| row.offset < report.clean_end.0).count();
     assert_eq!(clean, 2);
-    // The first segment holds the latest of what was cleaned: retention goes by the records that are left.
+    // The first segment now holds the newest compacted records, and retention uses their timestamps.
     run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 17_000 + 5_000))).unwrap();
     assert_eq!(log.offsets().log_start_offset, Offset(0));
     run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 17_001 + 5_000))).unwrap();
@@ -224,7 +225,7 @@ fn records_below_the_log_start_stay_deleted() {
         found.retain(|row| row.offset >= 57);
         let mut later = model.clone();
         later.rows.retain(|row| row.offset >= 57);
-        later.check_clean(&found, report.clean_end, "behind the log start");
+        later.check_clean(&found, report.clean_end, "from the log start offset");
     }
 }
 
@@ -260,7 +261,7 @@ fn producers_are_known_even_if_nothing_but_segments_is_left() {
     let mut run = open_compacted(&disk, compacted());
     let mut model = Keyed::default();
     fill(&mut run, &mut model, 11, 40, 3);
-    // A producer falls silent, and others go on with its keys.
+    // A producer goes idle, and others overwrite its key.
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: 77,
         producer_epoch: 3,
@@ -280,7 +281,7 @@ fn producers_are_known_even_if_nothing_but_segments_is_left() {
     assert!(known.iter().any(|producer| last_words(producer) == (77, 3, 0, silent)));
     assert!(run.rows(&log).iter().all(|row| row.offset != silent.0), "its record is gone");
     run.shutdown();
-    // The folder of another broker: segments, but no checkpoints.
+    // Simulate a directory from another broker: segments, but no checkpoints.
     let spec = spec(0, &Rc::new(compacted()));
     let checkpoints = disk.files().into_iter().find(|file| file.ends_with("checkpoints")).unwrap();
     futures::executor::block_on(storage::disk::Disk::remove(&disk, &checkpoints)).unwrap();
@@ -374,7 +375,7 @@ fn a_partition_that_is_deleted_during_its_pass_leaves_nothing() {
             disk.files()
         );
     }
-    assert_eq!(ends.len(), 2, "some deletions come in the middle, some behind the end");
+    assert_eq!(ends.len(), 2, "deletions happen both during and after the pass");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Crashes during compaction, at every write, sync, rename and removal: the log opens with old segments or new ones, and means the same.
+//! Crash tests of compaction, at every write, sync, rename and removal: the log recovers with the old or the
+//! new segments, and with equivalent content.
 
 use crate::{harness::*, keyed::*};
 use storage::{
@@ -6,9 +7,9 @@ use storage::{
     disk::{SimDisk, sim::Survival},
 };
 
-/// Does the same work with every call up to the moment when the log is to be cleaned; answers how often the disk was written to by then.
+/// Deterministically builds a log that has had `passes_before` passes and is ready for the next.
 fn prepare(disk: &SimDisk, model: &mut Keyed, passes_before: usize) -> Run {
-    // With many keys what is left takes more than one segment.
+    // With many keys, the compacted records take more than one segment.
     let keys = if passes_before > 0 { 80 } else { 12 };
     let mut run = open_compacted(disk, compacted());
     let mut random = Random(77);
@@ -27,7 +28,8 @@ fn prepare(disk: &SimDisk, model: &mut Keyed, passes_before: usize) -> Run {
     run
 }
 
-/// After a crash: the log is whole, the next pass comes to its end, and once more after that.
+/// Checks after a crash that the log is intact, that compaction then completes, and that the log is still
+/// intact.
 fn check_and_clean(disk: &SimDisk, model: &Keyed, offsets: storage::LogOffsets, now_ms: i64, context: &str) {
     let mut run = open_compacted(disk, compacted());
     let log = only_log(&run);
@@ -122,7 +124,7 @@ fn recovery_of_an_interrupted_exchange_may_be_interrupted_too() {
     }
 }
 
-/// Lives of random work and random ends.
+/// Each run has a random workload and a random crash point.
 #[test]
 fn random_lives_of_compaction_lose_nothing() {
     for seed in storage::sweep::seeds(0..40) {
@@ -130,7 +132,7 @@ fn random_lives_of_compaction_lose_nothing() {
         let (mut disk, mut model) = (SimDisk::new(seed), Keyed::default());
         let (mut now_ms, mut acknowledged) = (NOW, Offset(0));
         for life in 0..5 {
-            let context = format!("seed {seed}, life {life}");
+            let context = format!("seed {seed}, restart{life}");
             disk.crash_at(disk.operations() + 60 + random.below(500));
             let spec = spec(0, &std::rc::Rc::new(compacted()));
             if let Ok(mut run) = Run::open(&disk, small_store_config(0, 1), vec![spec]) {
@@ -175,7 +177,7 @@ fn random_lives_of_compaction_lose_nothing() {
         assert!(log.offsets().log_end_offset >= acknowledged, "seed {seed}");
         model.cut(log.offsets().log_end_offset, &log);
         let found = run.rows(&log);
-        model.check(&found, &format!("seed {seed}, after all"));
+        model.check(&found, &format!("seed {seed}, final check"));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Readers and writers while compaction exchanges the segments under them.
+//! Tests of reads and writes while compaction swaps segments.
 
 use crate::{harness::*, keyed::*};
 use futures::{channel::oneshot, task::LocalSpawnExt};
@@ -9,7 +9,7 @@ use storage::{
     disk::{Disk, DiskFile, OpenMode, SimDisk},
 };
 
-/// Reads the log from the start to where it ends when it gets there; compares what it saw with what was there when it began.
+/// Reads the log until it catches up with the high watermark, and checks the result against the model.
 async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, random: &mut Random) {
     let before = model.borrow().rows.clone();
     let begun_at = log.offsets().high_watermark;
@@ -19,7 +19,7 @@ async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, rando
             .read(at, log.offsets().high_watermark, 200 + random.below(4000) as usize, true)
             .await
             .unwrap();
-        assert!(outcome.next_offset > at, "a reader never stands still");
+        assert!(outcome.next_offset > at, "a read always makes progress");
         outcome.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
         at = outcome.next_offset;
         for _ in 0..random.below(6) {
@@ -31,7 +31,8 @@ async fn read_through(log: &PartitionLog<SimDisk>, model: &RefCell<Keyed>, rando
     for row in &seen {
         assert_eq!(model.rows.iter().find(|r| r.offset == row.offset), Some(row));
     }
-    // Of every key the reader has seen the record that was the latest at its start, or a later one.
+    // For every key, the reader must have seen the record that was the latest when it started, or a later
+    // one.
     let mut latest = std::collections::BTreeMap::new();
     for row in before.iter().filter(|row| row.offset < begun_at.0) {
         latest.insert(row.key, row.offset);
@@ -49,7 +50,7 @@ fn readers_see_every_latest_record_whatever_is_exchanged_under_them() {
     for seed in storage::sweep::seeds(0..12) {
         let disk = SimDisk::new(seed);
         let mut config = compacted();
-        // A reader that began before a tombstone's horizon must be told of the deletion.
+        // A reader that started before a tombstone's delete horizon must see the tombstone.
         config.delete_retention_ms = 1 << 40;
         let mut run = open_compacted(&disk, config);
         let log = only_log(&run);
@@ -159,7 +160,7 @@ fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
             // The pass holds the lock at this step.
             continue;
         }
-        // The real disk shortens deleted files before it closes them.
+        // The real disk truncates deleted files before it closes them.
         let deleted: Vec<_> = segments.iter().filter(|(_, path)| disk.content(path).is_none()).collect();
         deleted.iter().for_each(|(file, _)| pool.run_until(file.truncate(100)).unwrap());
         overtaken += usize::from(!deleted.is_empty());

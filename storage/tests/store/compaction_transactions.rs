@@ -1,4 +1,5 @@
-//! Compacted logs with transactions: readers of committed records get the same state before, between and after passes, and nothing stays for ever.
+//! Tests of compaction with transactions: `read_committed` consumers get the same state before, between and
+//! after passes, and aborted records and markers are eventually removed.
 
 use crate::{harness::*, keyed::*};
 use protocol::records::{
@@ -20,18 +21,18 @@ struct Written {
     transaction: Option<usize>,
 }
 
-/// All that was appended, and the outcomes.
+/// All appended records, and the outcomes of their transactions.
 #[derive(Default)]
 struct Model {
     written: Vec<Written>,
-    /// Whether it was committed, if it has ended.
+    /// Whether each transaction committed; `None` while it is open.
     transactions: Vec<Option<bool>>,
     open: BTreeMap<i64, (usize, i32)>,
     epochs: BTreeMap<i64, i16>,
 }
 
 impl Model {
-    /// Appends something: a plain batch, one of a transaction, or the end of one.
+    /// Appends a random plain batch, transactional batch or transaction marker.
     fn append(&mut self, run: &mut Run, log: &PartitionLog<SimDisk>, random: &mut Random) {
         let producer = random.below(PRODUCERS + 2) as i64;
         let is_transactional = producer < PRODUCERS as i64;
@@ -83,7 +84,7 @@ impl Model {
         run.settle();
     }
 
-    /// What counts below the last stable offset.
+    /// The committed and non-transactional records below `end`.
     fn committed(&self, end: Offset) -> Vec<Row> {
         let counts = |written: &&Written| match written.transaction {
             Some(number) => self.transactions[number] == Some(true),
@@ -100,7 +101,7 @@ impl Model {
         assert_eq!(fold(&all), fold(&committed), "{context}: the state of a reader, to {end}");
         let by_offset: BTreeMap<_, _> = committed.iter().map(|row| (row.offset, row)).collect();
         for row in &all {
-            assert_eq!(by_offset.get(&row.offset), Some(&row), "{context}: a record that does not count");
+            assert_eq!(by_offset.get(&row.offset), Some(&row), "{context}: an uncommitted record");
         }
         for _ in 0..3 {
             let from = random.below(end.0 as u64 + 1) as i64;
@@ -112,7 +113,8 @@ impl Model {
     }
 }
 
-/// What a consumer of committed records makes of the log: Java's `CompletedFetch`, which begins anew with each response.
+/// Reads the log like a `read_committed` consumer. As in Java's `CompletedFetch`, the state is reset for each
+/// response.
 fn read_committed(run: &mut Run, log: &PartitionLog<SimDisk>, from: Offset, max_bytes: usize) -> Vec<Row> {
     let end = log.offsets().last_stable_offset;
     let (mut at, mut delivered) = (from, Vec::new());
@@ -208,7 +210,7 @@ fn of_transactions_that_are_over_nothing_is_left_in_the_end() {
     for _ in 0..200 {
         model.append(&mut run, &log, &mut random);
     }
-    // Ends what is open, and brings all of that into closed segments.
+    // Abort the open transactions. The appends below then roll everything into closed segments.
     let open = std::mem::take(&mut model.open);
     for (producer, (transaction, _)) in open {
         let marker = EndTxnMarker { committed: false, coordinator_epoch: 0 };
@@ -217,7 +219,8 @@ fn of_transactions_that_are_over_nothing_is_left_in_the_end() {
     }
     let end = log.offsets().log_end_offset;
     assert_eq!(log.offsets().last_stable_offset, end);
-    // Each pass needs something new. The first removes batches, the second gives the markers a horizon, the third removes them.
+    // Each pass needs new data. The first removes batches, the second sets the markers' delete horizon, and
+    // the third removes them.
     for pass in 0..4 {
         run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
         for _ in 0..2 {
@@ -238,14 +241,14 @@ fn of_transactions_that_are_over_nothing_is_left_in_the_end() {
     assert!(disk.files().iter().all(|file| file.extension().is_none_or(|e| e != "txnindex")));
 }
 
-/// Whether the marker at `offset` ends a transaction of which there is still a batch.
+/// Whether the marker at `offset` ends a transaction that still has a batch.
 fn batch_is_needed(left: &[protocol::records::BatchView<'_>], offset: i64) -> bool {
     let at = left.iter().position(|batch| batch.base_offset() == offset).unwrap();
     let of_producer = left[..at].iter().rev().find(|batch| batch.producer_id() == left[at].producer_id());
     of_producer.is_some_and(|batch| !batch.is_control())
 }
 
-/// A log with a cleaned part, and as much behind it that waits to be flushed and cleaned.
+/// A log whose first half is compacted, and whose second half has yet to be flushed and compacted.
 fn half_clean(disk: &SimDisk) -> (Run, Model) {
     let (mut run, mut random, mut model) = (open_compacted(disk, compacted()), Random(5), Model::default());
     let log = only_log(&run);

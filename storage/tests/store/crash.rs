@@ -1,4 +1,5 @@
-//! Crashes at every write and sync: every acknowledged batch is there, byte for byte and in order, and nothing was invented.
+//! Crash tests at every write and sync: every acknowledged batch survives, byte for byte and in order, and no
+//! other data appears.
 
 use crate::harness::*;
 use protocol::records::{BatchOptions, BatchView, iter_batches};
@@ -13,14 +14,14 @@ use storage::{
 const PARTITIONS: i32 = 3;
 const PRODUCERS: i64 = 2;
 
-/// What is known about one partition from outside.
+/// The expected state of one partition.
 #[derive(Default, Clone)]
 struct Model {
     /// Every batch that was appended, as stored, acknowledged or not.
     appended: Vec<(Offset, Vec<u8>)>,
-    /// Everything below was acknowledged.
+    /// The offset below which all records were acknowledged.
     acknowledged_end: Offset,
-    /// Where the log must start at least, and may start at most.
+    /// The lower and upper bounds of the log start offset.
     log_start: (Offset, Offset),
     next_sequence: BTreeMap<i64, i32>,
 }
@@ -32,7 +33,7 @@ impl Model {
             .map_or(self.log_start.0, |(_, b)| Offset(BatchView::parse(b).unwrap().next_offset()))
     }
 
-    /// Compares a recovered log with what was done to it, and goes on from what it holds.
+    /// Checks a recovered log against the model, and resets the model to the log's content.
     fn check(&mut self, run: &mut Run, disk: &SimDisk, log: &PartitionLog<SimDisk>, context: &str) {
         let offsets = log.offsets();
         assert!(log.offline_reason().is_none(), "{context}: {:?}", log.offline_reason());
@@ -49,7 +50,7 @@ impl Model {
         );
         let last = |b: &[u8]| Offset(BatchView::parse(b).unwrap().last_offset());
         let bytes = match run.try_read_all(log, log_start, 2000) {
-            // The power failed during the check: there will be another one.
+            // The power failed during the check, which is repeated after the next restart.
             Err(_) if disk.has_stopped() => return,
             read => read.unwrap(),
         };
@@ -60,7 +61,7 @@ impl Model {
             .flat_map(|(_, b)| b.clone())
             .collect();
         assert_eq!(bytes.len(), expected.len(), "{context}");
-        assert!(bytes == expected, "{context}: other bytes than were appended");
+        assert!(bytes == expected, "{context}: the bytes differ from those appended");
         iter_batches(&bytes).for_each(|b| b.unwrap().check_crc().unwrap());
         self.appended.retain(|(base, _)| *base < offsets.log_end_offset);
         self.acknowledged_end = offsets.log_end_offset;
@@ -68,7 +69,7 @@ impl Model {
         self.check_producers(log, context);
     }
 
-    /// The log knows of each producer what a walk over all that was ever appended tells.
+    /// Checks that the log's producer state matches a scan of all appended batches.
     fn check_producers(&mut self, log: &PartitionLog<SimDisk>, context: &str) {
         let mut naive = BTreeMap::new();
         for (_, bytes) in &self.appended {
@@ -87,7 +88,7 @@ impl Model {
     }
 }
 
-/// Does random things until `steps` are done or the machine stops.
+/// Performs `steps` random operations, stopping early if the store fails.
 fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &mut Random, steps: usize) {
     for _ in 0..steps {
         let p = random.below(PARTITIONS as u64) as usize;
@@ -109,7 +110,7 @@ fn work(run: &mut Run, specs: &[PartitionSpec], models: &mut [Model], random: &m
             }
             3 => run.settle_and_drain(),
             4 => {
-                // What a producer that heard nothing does: it sends its last batch once more.
+                // Retry the last batch, like a producer that got no response.
                 let of_producer = |b: &&(Offset, Vec<u8>)| BatchView::parse(&b.1).unwrap().has_producer_id();
                 if let Some((offset, stored)) = model.appended.iter().rev().find(of_producer).cloned() {
                     let mut again = stored;
@@ -160,7 +161,7 @@ fn append_some(run: &mut Run, log: &PartitionLog<SimDisk>, model: &mut Model, ra
         run.settle();
         return;
     };
-    // Sometimes the acknowledgement is waited for, sometimes work goes on.
+    // Wait for only some of the acknowledgements.
     if random.below(3) > 0 && run.pool.run_until(run.store.durable(outcome.commit)).is_ok() {
         model.acknowledged_end = outcome.last_offset.next();
     }
@@ -171,7 +172,8 @@ fn specs() -> Vec<PartitionSpec> {
     (0..PARTITIONS).map(|p| spec(p, &config)).collect()
 }
 
-/// Runs a seeded load with a crash at the disk's `crash_at`-th operation of each life, reopens, checks, and goes on, for several lives.
+/// Runs a seeded workload for `count` cycles of open, check, work and crash. `crash_at` gives the disk
+/// operation at which each cycle crashes. Returns the disk's operation count in the last cycle.
 fn lives(seed: u64, crash_at: impl Fn(u64) -> Option<u64>, count: u64, survival: Survival) -> u64 {
     lives_with(|| small_store_config(0, 1), seed, crash_at, count, survival)
 }
@@ -189,7 +191,7 @@ fn lives_with(
     let mut random = Random(seed);
     let mut operations = 0;
     for life in 0..count {
-        let context = format!("seed {seed}, life {life}, {survival:?}");
+        let context = format!("seed {seed}, cycle{life}, {survival:?}");
         if let Some(at) = crash_at(life) {
             disk.crash_at(disk.operations() + at);
         }
@@ -210,7 +212,7 @@ fn lives_with(
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
     for (p, model) in models.iter_mut().enumerate() {
         let log = run.log(&specs[p]);
-        model.check(&mut run, &disk, &log, &format!("seed {seed}, after all, partition {p}"));
+        model.check(&mut run, &disk, &log, &format!("seed {seed}, final check, partition {p}"));
     }
     operations
 }
@@ -231,7 +233,7 @@ fn nothing_acknowledged_is_lost_when_recovery_itself_is_interrupted() {
     }
 }
 
-/// All logs of a round are synced with the file system as a whole.
+/// All logs of a round are synced with one `syncfs`.
 fn together_config() -> StoreConfig {
     StoreConfig { sync_together_from: 1, ..small_store_config(0, 1) }
 }
@@ -271,7 +273,7 @@ fn nothing_that_is_synced_together_is_lost_when_recovery_itself_is_interrupted()
     }
 }
 
-/// Most batches go straight to their segment; logs that have none are synced together.
+/// Most batches are written directly to their segment; logs without such batches use group sync.
 fn mixed_config() -> StoreConfig {
     StoreConfig { sync_together_from: 1, large_batch_bytes: 1200, ..small_store_config(0, 1) }
 }
@@ -286,7 +288,7 @@ fn random_lives_of_logs_that_are_synced_together_lose_nothing() {
     }
 }
 
-/// Most batches go straight to their segment.
+/// Most batches are written directly to their segment.
 fn direct_config() -> StoreConfig {
     StoreConfig { large_batch_bytes: 300, ..small_store_config(0, 1) }
 }
@@ -310,7 +312,8 @@ fn no_large_batch_is_lost_when_recovery_itself_is_interrupted() {
 
 #[test]
 fn random_lives_lose_no_large_batch() {
-    // The last two have found bugs: a segment behind one whose end was not looked at, a log start that moved during a flush.
+    // Regression seeds: a segment that follows one whose tail was not scanned, and a log start offset that
+    // moves during a flush.
     for seed in storage::sweep::seeds(200..230).chain([232, 579]) {
         let survival = [Survival::AnySubset, Survival::Nothing, Survival::Everything][seed as usize % 3];
         let crash_at = |life| Some(40 + (seed * 7919 + life * 104_729) % 700);
@@ -318,7 +321,7 @@ fn random_lives_lose_no_large_batch() {
     }
 }
 
-/// Logs become busy and quiet again all the time, and some batches are large.
+/// Logs keep switching between busy and idle, and some batches are large.
 fn bypass_config() -> StoreConfig {
     let journal_bypass = JournalBypass::Always;
     StoreConfig { journal_bypass, busy_log_bytes: 1300, large_batch_bytes: 6000, ..together_config() }
@@ -346,7 +349,7 @@ fn random_lives_lose_no_batch_of_a_busy_log() {
     }
 }
 
-/// Some batches go straight to their segment, between those that are retained.
+/// Some batches are written directly to their segment, between retained ones.
 fn retaining_mixed_config() -> StoreConfig {
     StoreConfig {
         sync_together_from: 1,
@@ -395,7 +398,7 @@ fn nothing_in_recycled_segments_is_lost_or_invented_wherever_the_power_fails() {
             let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
             for (spec, model) in specs.iter().zip(&mut models) {
                 let log = run.log(spec);
-                model.check(&mut run, &disk, &log, &format!("seed {seed}, life {life}"));
+                model.check(&mut run, &disk, &log, &format!("seed {seed}, cycle{life}"));
             }
             disk.crash_at(disk.operations() + 300 + random.below(1200));
             work(&mut run, &specs, &mut models, &mut random, 200);
@@ -434,5 +437,5 @@ fn the_checker_reports_loss_when_syncs_lie() {
             model.check(&mut run, &disk, &log, "lying disk");
         }
     });
-    assert!(lost.is_err(), "a disk that lies about syncs loses data, and the check must say so");
+    assert!(lost.is_err(), "a disk that lies about syncs loses data, and the check must detect it");
 }

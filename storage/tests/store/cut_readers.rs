@@ -1,4 +1,4 @@
-//! Readers of cold data, compaction among them, while the log's end is cut off under them.
+//! Tests of cold reads and compaction that run concurrently with a truncation.
 
 use crate::{harness::*, keyed::*};
 use futures::{
@@ -12,10 +12,10 @@ use std::{cell::RefCell, pin::pin, rc::Rc};
 use storage::clock::ProvenWallClockMs;
 use storage::{LogConfig, Offset, ReadError, disk::SimDisk};
 
-/// Where the log is cut.
 const CUT: Offset = Offset(20);
 
-/// Reads from `from` beside the cut, lets the log grow again with batches of `value_bytes`, and reads them from the disk from `again_from` on.
+/// Reads from `from` during a truncation, appends batches of `value_bytes`, and checks a cold read of them
+/// from `reread_from`.
 fn read_beside_cut(seed: u64, from: Offset, value_bytes: usize, again_from: Offset) {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
     let disk = SimDisk::new(seed);
@@ -27,7 +27,7 @@ fn read_beside_cut(seed: u64, from: Offset, value_bytes: usize, again_from: Offs
         for _ in 0..seed % 40 {
             yield_now().await;
         }
-        // What is cut off may be read or not.
+        // The read may or may not return the truncated records.
         let _ = log.read(from, log.offsets().high_watermark, 8000, true).await;
     };
     let (_, cut) = run.pool.run_until(join(read, run.store.truncate_to(&specs[0].id(), CUT)));
@@ -40,7 +40,7 @@ fn read_beside_cut(seed: u64, from: Offset, value_bytes: usize, again_from: Offs
             expected.extend(stored(&bytes, outcome.base_offset));
         }
     }
-    // These take the room in memory.
+    // Evict the new batches from the tail cache.
     let other = run.log(&specs[1]);
     for value in 0..100 {
         run.append_durably(&other, &batch(BatchOptions::default(), value, 1, 4000, NOW));
@@ -60,7 +60,7 @@ fn what_is_read_beside_a_cut_is_not_read_ahead_for_those_who_come_later() {
 #[test]
 fn a_reader_whose_records_are_cut_off_does_not_say_where_the_next_ones_lie() {
     for seed in storage::sweep::seeds(0..150) {
-        // It would have got three batches.
+        // The concurrent read covers three batches, so its cursor would be at offset 21.
         read_beside_cut(seed, Offset(18), 1500, Offset(21));
     }
 }
@@ -88,7 +88,7 @@ fn a_log_that_begins_anew_under_a_reader_is_not_written_to_its_old_file() {
         let log = run.log(&specs[0]);
         let found = run.try_read_all(&log, Offset(0), 5000);
         let expected = stored(&bytes, outcome.base_offset);
-        assert!(found.is_ok_and(|found| found == expected), "seed {seed}: what was acknowledged is gone");
+        assert!(found.is_ok_and(|found| found == expected), "seed {seed}: acknowledged data is lost");
     }
 }
 
@@ -101,7 +101,7 @@ fn a_reader_of_a_partition_that_is_deleted_gets_nothing_of_one_that_takes_its_na
     let store = &run.store;
     run.pool.run_until(async {
         let mut read = pin!(log.read(Offset(3), log.offsets().high_watermark, 4000, true));
-        // It opens the file when another partition has it.
+        // Delay the reader's open until the file name belongs to the new partition.
         let (go_on, may_go_on) = oneshot::channel::<()>();
         let held = RefCell::new(Some(may_go_on));
         disk.set_pace(move |_| {
@@ -120,7 +120,7 @@ fn a_reader_of_a_partition_that_is_deleted_gets_nothing_of_one_that_takes_its_na
     });
 }
 
-/// A batch of one record with this key; all are of one size.
+/// A fixed-size batch of one record with this key.
 fn keyed_batch(key: u64, value: u8) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(NOW, Some(&key.to_be_bytes()), Some(&[value; 400]), &[]);
@@ -133,7 +133,7 @@ fn what_compaction_has_made_of_cut_off_records_does_not_replace_those_that_came_
         let disk = SimDisk::new(seed);
         let mut run = open_compacted(&disk, compacted());
         let log = only_log(&run);
-        // Each key comes twice, so that every segment has something to be cleaned of.
+        // Each key appears twice, so that compaction changes every segment.
         for n in 0..40 {
             run.append_durably(&log, &keyed_batch(n / 2, 1));
         }

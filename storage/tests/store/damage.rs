@@ -1,4 +1,5 @@
-//! Damage is named, takes one partition offline, and nothing else.
+//! Tests of missing segments, corrupt indexes and disk failures. Damage is reported, and affects only its own
+//! partition.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;

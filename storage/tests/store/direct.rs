@@ -1,4 +1,4 @@
-//! The same store on a real folder with direct I/O.
+//! Tests and benchmarks of the store on a real file system with direct I/O.
 
 use crate::harness::*;
 use glommio::{LocalExecutorBuilder, Placement};
@@ -42,7 +42,8 @@ async fn open(dir: &Path, specs: &[PartitionSpec]) -> Rc<ShardStore<DirectDisk>>
     Rc::new(store)
 }
 
-/// Appends `rounds` batches to each partition, waiting for durability once per round. Answers what the logs hold.
+/// Appends `rounds` batches to each partition, waiting for durability once per round. Returns the appended
+/// bytes of each log.
 async fn fill(
     store: &ShardStore<DirectDisk>,
     specs: &[PartitionSpec],
@@ -80,7 +81,8 @@ async fn check(store: &ShardStore<DirectDisk>, specs: &[PartitionSpec], expected
     }
 }
 
-/// Fills the partitions of a store that just ends then, lets `look` at it before, and checks what is left after that, and after the store was shut down.
+/// Fills a store, calls `inspect`, and drops the store without a shutdown. Checks the data after that
+/// restart, and again after a clean one.
 fn check_restarts(
     partitions: i32,
     rounds: u64,
@@ -141,7 +143,8 @@ fn large_batches_survive_a_clean_and_an_unclean_restart_on_a_real_disk() {
     });
 }
 
-/// Appends batches of 900 KiB to four partitions for some seconds, five of them on their way; answers GB/s, and what was written.
+/// Appends batches of 900 KiB to four partitions for a few seconds, with five in flight. Returns the rate in
+/// GB/s, and the statistics.
 async fn rate_of_large_batches(dir: &Path, large_batch_bytes: usize) -> (f64, StoreStats) {
     const IN_FLIGHT: usize = 5;
     std::fs::create_dir_all(dir).unwrap();
@@ -184,7 +187,8 @@ async fn rate_of_large_batches(dir: &Path, large_batch_bytes: usize) -> (f64, St
     }
 }
 
-/// Prints figures; run it alone, in release: `cargo test --release -p storage-tests --test store large_batches -- --ignored --nocapture`.
+/// A benchmark; run it alone: `cargo test --release -p storage-tests --test store bench_large_batches --
+/// --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn figures_of_large_batches_with_and_without_the_journal() {
@@ -203,7 +207,8 @@ fn figures_of_large_batches_with_and_without_the_journal() {
     }
 }
 
-/// Prints figures; run it alone, in release: `cargo test --release -p storage-tests --test store figures -- --ignored --nocapture`.
+/// A benchmark; run it alone: `cargo test --release -p storage-tests --test store bench_flusher -- --ignored
+/// --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn figures_of_the_flusher_and_of_many_partitions() {

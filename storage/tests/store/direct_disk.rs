@@ -1,4 +1,4 @@
-//! The real disk, in a glommio executor, in the temporary directory.
+//! Tests of `DirectDisk` in a temporary directory, on a glommio executor.
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
@@ -37,7 +37,7 @@ fn on_disk<F: Future<Output = ()> + 'static>(work: impl FnOnce(DirectDisk, PathB
     }
 }
 
-/// Runs `work` on an executor of its own, with a directory that vanishes afterwards.
+/// Runs `work` on its own executor, with a temporary directory.
 fn on_glommio<F: Future<Output = ()> + 'static>(work: impl FnOnce(DirectDisk, PathBuf) -> F + 'static) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
@@ -57,7 +57,7 @@ fn header(offset: i64) -> EntryHeader {
     }
 }
 
-/// Counts operations in progress, and those that have ended.
+/// Counts in-progress and completed operations.
 #[derive(Debug, Default)]
 struct Counter {
     in_progress: Cell<usize>,
@@ -107,12 +107,12 @@ fn a_file_tells_when_it_was_modified_and_whether_it_has_another_name() {
             if path == &names[0] {
                 std::fs::hard_link(path, dir.join("second")).expect("linked");
             }
-            shared.push(file.is_shared().await.expect("known"));
+            shared.push(file.is_shared().await.expect("stat"));
             file.truncate(5).await.expect("truncated");
         }
         assert_eq!(shared, [true, false]);
         disk.set_modified(&names[1], 1_700_000_000_123).await.expect("set");
-        let found = disk.survey(vec![dir], "none").await.expect("looked into");
+        let found = disk.survey(vec![dir], "none").await.expect("scanned");
         let files: Vec<_> = found[0].files.iter().map(|f| (f.name.as_str(), f.bytes, f.is_shared)).collect();
         assert_eq!(files, [("linked", 5, true), ("second", 5, true), ("single", 5, false)]);
         assert_eq!(found[0].files[2].modified_ms, 1_700_000_000_123);
@@ -170,13 +170,13 @@ fn what_is_written_is_read_back_at_any_position_and_length() {
 fn files_keep_working_under_a_new_name_and_directories_tell_what_is_there() {
     on_disk(|disk, dir| async move {
         let sub = dir.join("a/b/c");
-        disk.create_dir_all(&sub).await.expect("made");
+        disk.create_dir_all(&sub).await.expect("created");
         disk.create_dir_all(&sub).await.expect("it may exist");
         let file = disk.open(&sub.join("old"), OpenMode::CREATE).await.expect("created");
         zero_fill(&disk, &file, 0, 8 * BLOCK as u64).await.expect("written");
         disk.rename(&sub.join("old"), &sub.join("new")).await.expect("renamed");
         disk.sync_dir(&sub).await.expect("synced");
-        file.truncate(5000).await.expect("cut");
+        file.truncate(5000).await.expect("truncated");
         assert_eq!(file.len().await.expect("stat"), 5000);
         let names: Vec<_> =
             disk.list(&sub).await.expect("list").into_iter().map(|entry| entry.name).collect();
@@ -203,10 +203,10 @@ fn directories_and_files_that_are_created_together_are_there() {
             NameStep::Rename { from: dir.join("sub/beside"), to: file.clone() },
         ];
         disk.carry_out(steps).await.expect("done");
-        if disk.can_sync_all(&dir).await.expect("asked") {
+        if disk.can_sync_all(&dir).await.expect("probed") {
             disk.sync_all(&dir).await.expect("synced");
         }
-        let opened = disk.open(&file, OpenMode::READ).await.expect("it is there");
+        let opened = disk.open(&file, OpenMode::READ).await.expect("the file exists");
         assert_eq!(opened.read_at(0, 100).await.expect("read"), "content");
         let into_nowhere = vec![
             NameStep::CreateDir(dir.join("not/there")),
@@ -237,7 +237,7 @@ fn a_write_whose_future_is_dropped_leaves_its_buffer_alone() {
     });
 }
 
-/// Bytes that have a batch's checksum in its place, which the journal relies on.
+/// A payload with a valid CRC at the position of a batch's checksum, which the journal relies on.
 fn batch(i: usize) -> Vec<u8> {
     let mut batch = vec![i as u8; 1000 * (i + 1)];
     let checksum = crc32c::crc32c(&batch[CRC_START..]);
@@ -255,7 +255,7 @@ fn slices_of_a_commit_are_good_on_other_threads_and_come_home() {
         let (sender, receiver) = std::sync::mpsc::channel();
         journal.set_observer(move |event| {
             if let JournalEvent::Done(commit) = event {
-                sender.send(commit.buffer.slice(..commit.bytes)).expect("the thread listens");
+                sender.send(commit.buffer.slice(..commit.bytes)).expect("the receiver is alive");
             }
         });
         let thread = std::thread::spawn(move || receiver.iter().map(|slice| slice.len()).sum::<usize>());
@@ -264,13 +264,13 @@ fn slices_of_a_commit_are_good_on_other_threads_and_come_home() {
         for i in 0..40 {
             let durability = if i % 4 == 3 { Durability::Write } else { Durability::Sync };
             let payload = batch(i as usize);
-            let appended = journal.add_entry(&header(i), durability, &[&payload], |_| {}).expect("room");
+            let appended = journal.add_entry(&header(i), durability, &[&payload], |_| {}).expect("the journal has space");
             journal.durable(appended.commit).await.expect("durable");
         }
         journal.shutdown().await.expect("synced");
         run.await.expect("no disk error");
         drop(journal);
-        assert!(thread.join().expect("adds up") >= (1..=40).map(|i| 1000 * i).sum());
+        assert!(thread.join().expect("no panic") >= (1..=40).map(|i| 1000 * i).sum());
 
         let (journal, mut scan) = Journal::open(disk, &dir.join("journal"), config).await.expect("opens");
         let mut entries = Vec::new();
@@ -343,7 +343,7 @@ fn what_was_read_may_be_dropped_on_any_thread_and_outlives_the_disk() {
             assert!(
                 read.iter().enumerate().all(|(i, byte)| *byte == ((i + round as usize * 100) / 1000) as u8)
             );
-            sender.send(read.slice(..1000)).expect("somebody listens");
+            sender.send(read.slice(..1000)).expect("the receiver is alive");
             if round == 49 {
                 keep.borrow_mut().push(read);
             }
@@ -384,7 +384,7 @@ fn a_file_that_is_renamed_while_it_is_being_opened_is_either_opened_or_not_found
             }
         }
         is_done.store(true, Ordering::Relaxed);
-        renaming.join().expect("it ends");
+        renaming.join().expect("no panic");
     });
 }
 
@@ -414,7 +414,7 @@ fn an_abandoned_open_leaks_no_descriptor() {
     });
 }
 
-/// A file system with room for one block.
+/// A file system with space for one block.
 #[derive(Debug)]
 struct AlmostFull;
 

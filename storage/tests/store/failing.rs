@@ -1,4 +1,4 @@
-//! A sync that has failed, or that nobody has seen succeed: nothing may be built on it.
+//! Tests of failed and interrupted syncs: the store must not rely on their data.
 
 use crate::harness::*;
 use futures::{FutureExt, task::noop_waker_ref};
@@ -26,7 +26,7 @@ fn specs(count: i32) -> Vec<PartitionSpec> {
     (0..count).map(|p| spec(p, &config)).collect()
 }
 
-/// Appends a batch, and answers what the log holds then.
+/// Appends a batch durably, and returns its stored bytes.
 fn one_more(run: &mut Run, spec: &PartitionSpec, value: u64) -> Vec<u8> {
     let bytes = batch(BatchOptions::default(), value, 1, 1000, NOW);
     let log = run.log(spec);
@@ -34,7 +34,7 @@ fn one_more(run: &mut Run, spec: &PartitionSpec, value: u64) -> Vec<u8> {
     stored(&bytes, outcome.base_offset)
 }
 
-/// The power goes; what is there after the next start?
+/// Simulates a power failure, and returns the log's content after recovery.
 fn survives(disk: &SimDisk, spec: &PartitionSpec) -> Vec<u8> {
     let disk = disk.crash(Survival::Nothing, 5);
     let mut run = Run::open(&disk, settings(), vec![spec.clone()]).unwrap();
@@ -44,13 +44,13 @@ fn survives(disk: &SimDisk, spec: &PartitionSpec) -> Vec<u8> {
 
 fn assert_failed(run: &mut Run) {
     for second in 1..4 {
-        // Whoever has failed may say so.
+        // The tick of a failed store may return an error.
         let _ = run.pool.run_until(
             run.store.tick(MonotonicMs(NOW + 100_000 * second), ProvenWallClockMs(NOW + 100_000 * second)),
         );
         run.settle();
     }
-    assert!(run.ended.borrow().iter().any(Result::is_err), "the store goes on after a failed sync");
+    assert!(run.ended.borrow().iter().any(Result::is_err), "the store keeps running after a failed sync");
     assert!(
         run.pool.run_until(run.store.shutdown()).is_err(),
         "the store is marked clean after a failed sync"
@@ -63,7 +63,7 @@ fn a_failed_sync_is_final_also_if_the_disk_is_full_for_others() {
     let mut run = Run::open(&disk, settings(), specs.clone()).unwrap();
     let mut expected = one_more(&mut run, &specs[0], 0);
     run.pool.run_until(run.store.flush()).unwrap();
-    // The others' first flush finds no space, and has done so when the first one's sync fails.
+    // The first flush of the other logs runs out of space before the sync of the first log fails.
     for spec in &specs[1..] {
         one_more(&mut run, spec, 1);
     }
@@ -110,7 +110,7 @@ fn what_a_killed_broker_has_written_and_not_synced_is_synced_by_the_next_one() {
     }
     assert_eq!(run.store.stats().segment_syncs, synced);
     drop(run);
-    // The machine goes on, so the new broker finds it in the segment.
+    // Only the process died, so recovery finds the unsynced data in the segment.
     let mut run = Run::open(&disk, settings(), specs.clone()).unwrap();
     one_more(&mut run, &specs[1], 20);
     run.pool.run_until(run.store.flush()).unwrap();

@@ -1,4 +1,4 @@
-//! The flusher beside commits: what it has under way to the disk is in the way of the next one.
+//! Tests of flusher throttling: its I/O in flight delays the next commit.
 
 use crate::harness::*;
 use futures::FutureExt;
@@ -13,15 +13,15 @@ use storage::{
 };
 
 const LOGS: usize = 4;
-/// More than in `DiskGates`, so that commits follow each other closely; six for each log, of which two are more than half of the 256 KiB that may be under way
-/// then.
+/// Above the threshold for frequent commits in `DiskGates`. Each log gets six batches, two of which exceed
+/// half of the 256 KiB that may then be in flight.
 const COMMITS: usize = 6 * LOGS;
 
-/// A store with some commits that fill a little of its room.
+/// A lightly used store on a disk that counts concurrent writes.
 struct Store {
     run: Run,
     specs: Vec<PartitionSpec>,
-    /// The most writes that were at the disk at once.
+    /// The highest number of concurrent disk writes.
     most_writing: Rc<Cell<usize>>,
 }
 
@@ -57,13 +57,13 @@ impl Store {
             }
         });
         let mut store = Self { run, specs, most_writing };
-        // So that each log has its segment.
+        // Create the first segment of each log.
         store.commit();
         store.most_writes_of_a_flush();
         store
     }
 
-    /// Some commits, and half a megabyte for each log.
+    /// Makes `COMMITS` commits, with about half a megabyte for each log.
     fn commit(&mut self) {
         for n in 0..COMMITS {
             let log = self.run.log(&self.specs[n % LOGS]);
@@ -71,7 +71,7 @@ impl Store {
         }
     }
 
-    /// Makes a round of the flusher due, and returns how many it has completed by the time that the store is idle.
+    /// Makes a flush round due, and returns the number of rounds completed by the time the store is idle.
     fn rounds_after_a_minute(&mut self) -> u64 {
         let (before, now) = (self.run.store.stats().flush_rounds, NOW + 60_000);
         self.run.pool.run_until(self.run.store.tick(MonotonicMs(now), ProvenWallClockMs(now))).unwrap();
@@ -85,7 +85,7 @@ impl Store {
         self.run.pool.run_until(self.run.store.flush()).unwrap();
         assert!(
             self.run.store.stats().flushed_bytes - flushed > 1_000_000,
-            "the flusher has left it to this"
+            "no background round flushed the data first"
         );
         self.most_writing.get()
     }
@@ -110,10 +110,10 @@ fn the_flusher_leaves_the_disk_to_commits_that_follow_each_other_closely() {
             )
             .unwrap();
     }
-    assert_eq!(store.most_writes_of_a_flush(), LOGS, "there were few in the last second");
+    assert_eq!(store.most_writes_of_a_flush(), LOGS, "the last tick had few commits");
 }
 
-/// Two shards on one disk. The first hangs in the sync of a round, and the second waits for its turn.
+/// Two shards on one disk. The first hangs in the sync of a round, and the second waits for the round permit.
 fn hanging_and_waiting() -> [Store; 2] {
     let device = Some(Arc::new(Device::new(2, None)));
     let config = StoreConfig { device, sync_together_from: LOGS, ..small_store_config(0, 1) };
@@ -138,13 +138,13 @@ fn shards_on_one_disk_take_turns_to_flush_many_logs() {
 fn a_shard_does_not_wait_for_its_turn_when_it_needs_room_or_closes() {
     let [_hanging, mut waiting] = hanging_and_waiting();
     let before = waiting.run.store.stats().flush_rounds;
-    // More than its cache can pin.
+    // Append more than the shard's cache can pin.
     (0..22).for_each(|_| waiting.commit());
     assert!(waiting.run.store.stats().flush_rounds > before);
     waiting.run.shutdown();
 }
 
-/// A round is due for 32 logs without files, and commits are frequent.
+/// A store with frequent commits, in which a round is due for 32 logs without files.
 fn with_new_logs() -> Store {
     let mut config =
         StoreConfig { cache_bytes: 256 << 20, sync_together_from: 32, ..small_store_config(0, 1) };

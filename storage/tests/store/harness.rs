@@ -1,4 +1,4 @@
-//! A store on a simulated disk, driven by a single-threaded pool.
+//! The test harness: a store on a simulated disk, driven by a single-threaded executor.
 
 use futures::{executor::LocalPool, task::LocalSpawnExt};
 use protocol::records::{BatchBuilder, BatchOptions, Origin, ValidatedBatch, ValidationLimits, validate};
@@ -114,7 +114,7 @@ pub struct Run {
     pub pool: LocalPool,
     pub store: ShardStore<SimDisk>,
     pub report: RecoveryReport,
-    /// How the store's loops ended.
+    /// The results of the store's loops that have exited.
     pub ended: Rc<RefCell<Vec<Result<(), StorageError>>>>,
 }
 
@@ -142,7 +142,7 @@ impl Run {
         Ok(Self { pool, store, report, ended })
     }
 
-    /// A store whose first log has so many batches of 2,000 bytes in segments, and nothing in memory.
+    /// Opens a store whose first log has `batches` batches of 2,000 bytes in segments, and nothing cached.
     pub fn open_cold(
         disk: &SimDisk,
         config: &StoreConfig,
@@ -165,7 +165,7 @@ impl Run {
         self.store.partition(&spec.id()).unwrap()
     }
 
-    /// Runs everything until nothing moves.
+    /// Runs all tasks until none can make progress.
     pub fn settle(&mut self) {
         self.pool.run_until_stalled();
     }
@@ -178,7 +178,7 @@ impl Run {
         }
     }
 
-    /// Appends, when there is room as a broker does, and waits for the acknowledgement.
+    /// Waits for capacity as a broker does, appends, and waits for the acknowledgement.
     pub fn append_durably(&mut self, log: &PartitionLog<SimDisk>, batch: &[u8]) -> AppendOutcome {
         self.pool.run_until(self.store.wait_for_room());
         let outcome = append(log, batch).unwrap();

@@ -1,4 +1,5 @@
-//! Index files: in the form that Kafka's tools check, and read in the other form that data directories may hold.
+//! Tests of index files: they pass the checks of Kafka's tools, and entries that hold a batch's first offset
+//! instead of its last are still read correctly.
 
 use crate::{harness::*, keyed::*};
 use protocol::records::{BatchOptions, BatchView, RecordIter, decompress, iter_batches};
@@ -11,7 +12,7 @@ use storage::{
     disk::{SimDisk, sim::Survival},
 };
 
-/// A batch of a segment, as an index may name it.
+/// The position, offsets and timestamp of a batch in a segment.
 struct Placed {
     position: u64,
     first: i64,
@@ -67,8 +68,8 @@ fn time_entries(disk: &SimDisk, segment: &Path) -> Vec<(i64, i64)> {
     content.chunks(12).map(entry).collect()
 }
 
-/// Checks the indexes of all segments that have some, as `kafka-dump-log --verify-index-only` does (`DumpLogSegments.dumpIndex`, `dumpTimeIndex`). Answers how
-/// many entries there are.
+/// Checks all existing indexes, as `kafka-dump-log --verify-index-only` does (`DumpLogSegments.dumpIndex`,
+/// `dumpTimeIndex`). Returns the numbers of offset and time index entries.
 fn verify(disk: &SimDisk) -> (usize, usize) {
     let (mut offsets, mut times) = (0, 0);
     for segment in files(disk, "log") {
@@ -98,7 +99,7 @@ fn verify(disk: &SimDisk) -> (usize, usize) {
     (offsets, times)
 }
 
-/// Appends batches of several records whose timestamps go up and down.
+/// Appends multi-record batches with non-monotonic timestamps.
 fn fill(run: &mut Run, log: &PartitionLog<SimDisk>, seed: u64, count: u64) {
     let mut random = Random(seed);
     for value in 0..count {
@@ -120,7 +121,7 @@ fn kafka_dump_log_has_nothing_to_complain_of() {
     let (offsets, times) = verify(&disk);
     assert!(offsets > 50 && times > 20, "{offsets} {times}");
 
-    // The second half of a segment is indexed in another life than the first, and here after a crash.
+    // The second half of a segment is indexed after a restart, and here after a crash.
     let mut run = open(&disk);
     let log = run.log(&spec);
     fill(&mut run, &log, 2, 5);
@@ -152,7 +153,7 @@ fn kafka_dump_log_has_nothing_to_complain_of_after_compaction() {
     assert!(offsets > 5 && times > 2, "{offsets} {times}");
 }
 
-/// Lets every `every`-th entry of all indexes name its batch by the first offset, not by the last.
+/// Rewrites every `every`-th entry of all indexes to hold its batch's first offset instead of the last.
 fn name_first_offsets(disk: &SimDisk, every: usize) {
     for segment in files(disk, "log") {
         let (batches, base) = (batches_of(disk, &segment), base_offset(&segment));
@@ -212,7 +213,7 @@ fn look_ups_are_right_whichever_offset_of_a_batch_an_index_names() {
             let found = run.pool.run_until(log.offset_for_timestamp(timestamp)).unwrap();
             assert_eq!(found.map(|found| (found.offset.0, found.timestamp)), first);
         }
-        assert!(indexes(&disk) == before, "no index was taken for wrong");
+        assert!(indexes(&disk) == before, "no index was rebuilt");
         fill(&mut run, &log, 5, 50);
         assert!(run.read_all(&log, Offset(0), 3000).starts_with(&all));
     }

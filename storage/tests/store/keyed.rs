@@ -1,4 +1,4 @@
-//! Compacted logs in tests: keyed batches, a model of what was appended, and what a log must hold of it.
+//! Helpers for compaction tests: keyed batches, a model of the appended records, and checks against it.
 
 use crate::harness::*;
 use protocol::{
@@ -23,7 +23,7 @@ pub struct Row {
     pub timestamp: i64,
 }
 
-/// Computes on the spot, after letting others have their turn.
+/// A cleaner host that yields once and then runs the work inline.
 pub struct InlineHost;
 
 impl CleanerHost for InlineHost {
@@ -68,7 +68,7 @@ pub fn cleaner_config() -> CleanerConfig {
 }
 
 impl Run {
-    /// Brings all into segments and cleans one log.
+    /// Flushes all logs and compacts one.
     pub fn clean(&mut self, now_ms: i64) -> Result<Option<CleanReport>, StorageError> {
         self.clean_with(&cleaner_config(), now_ms)
     }
@@ -88,7 +88,7 @@ impl Run {
     }
 }
 
-/// The records of batches; checks that batches and records are whole and in order.
+/// Decodes the records of `bytes`, and checks that batches and records are intact and in order.
 pub fn rows(bytes: &[u8]) -> Vec<Row> {
     let (mut all, mut end) = (Vec::<Row>::new(), i64::MIN);
     for batch in iter_batches(bytes) {
@@ -125,7 +125,7 @@ pub fn fold<'a>(rows: impl IntoIterator<Item = &'a Row>) -> BTreeMap<u64, (i64, 
     state
 }
 
-/// Everything that was ever appended to one log, and what its producers have sent.
+/// A model of one log: every record ever appended, and the next sequence number of each producer.
 #[derive(Default, Clone)]
 pub struct Keyed {
     pub rows: Vec<Row>,
@@ -138,7 +138,8 @@ impl Keyed {
         self.rows.last().map_or(0, |row| row.offset + 1)
     }
 
-    /// Appends a random batch over `keys` keys: several records, some tombstones, any codec, perhaps of an idempotent producer.
+    /// Appends a random batch over `keys` keys: several records, some tombstones, any codec, perhaps of an
+    /// idempotent producer.
     pub fn append(
         &mut self,
         log: &PartitionLog<SimDisk>,
@@ -183,14 +184,14 @@ impl Keyed {
         Ok(outcome)
     }
 
-    /// Forgets what a crash has taken.
+    /// Drops the records that were lost in a crash, and takes the sequence numbers from the log.
     pub fn cut(&mut self, end: Offset, log: &PartitionLog<SimDisk>) {
         self.rows.retain(|row| row.offset < end.0);
         self.sequences = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence + 1)).collect();
     }
 
-    /// What must hold at every moment: what is there was appended, as it is there; nothing that counts is missing; the state that a reader
-    /// builds is the state that was written.
+    /// Checks the invariants that always hold: every record found was appended unchanged, and the latest
+    /// value of each key matches the model.
     pub fn check(&self, found: &[Row], context: &str) {
         let appended: BTreeMap<i64, &Row> = self.rows.iter().map(|row| (row.offset, row)).collect();
         for row in found {
@@ -199,7 +200,8 @@ impl Keyed {
         assert_eq!(fold(found), fold(&self.rows), "{context}");
     }
 
-    /// What must hold after a pass that has come to its end: below `clean_end` each key occurs once at most, from there on nothing is missing.
+    /// Checks the result of a completed pass: each key occurs at most once below `clean_end`, and no record
+    /// is missing from there on.
     pub fn check_clean(&self, found: &[Row], clean_end: Offset, context: &str) {
         self.check(found, context);
         let mut seen = std::collections::BTreeSet::new();
@@ -208,7 +210,7 @@ impl Keyed {
         }
         let behind =
             |rows: &[Row]| rows.iter().filter(|row| row.offset >= clean_end.0).cloned().collect::<Vec<_>>();
-        assert_eq!(behind(found), behind(&self.rows), "{context}: what is not clean yet is whole");
+        assert_eq!(behind(found), behind(&self.rows), "{context}: the dirty part is complete");
     }
 }
 

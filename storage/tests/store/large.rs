@@ -1,4 +1,4 @@
-//! Large batches: written once, straight to their segment, and named in the journal.
+//! Tests of large batches, which are written once, directly to their segment, and referenced in the journal.
 
 use crate::harness::*;
 use futures::FutureExt;
@@ -33,7 +33,8 @@ fn small(value: u64) -> Vec<u8> {
     batch(BatchOptions::default(), value, 1, 50, NOW)
 }
 
-/// Appends `count` large batches, with a small one after each `small_every`-th, and gives back what the log must hold.
+/// Appends `count` large batches, with a small one after every `small_every`-th, and adds their stored bytes
+/// to `expected`.
 fn append_many(
     run: &mut Run,
     log: &PartitionLog<SimDisk>,
@@ -63,7 +64,7 @@ fn a_steady_flow_of_large_batches_is_written_once() {
     append_many(&mut run, &log, 100, u64::MAX, &mut expected);
     let stats = run.store.stats();
     assert!(stats.direct_bytes > stats.appended_bytes / 10 * 8, "{stats:?}");
-    // A block for each commit, and what went through the journal before the segment was there.
+    // One block per commit, plus the batches that were journaled before the segment existed.
     assert!(stats.journal_written_bytes < 101 * 4096 + 16 * VALUE_BYTES as u64, "{stats:?}");
     assert_eq!(run.read_all(&log, Offset(0), 1 << 20), expected);
 
@@ -119,7 +120,7 @@ fn large_and_small_batches_of_many_partitions_stay_in_order() {
 fn a_damaged_large_batch_that_was_acknowledged_keeps_its_partition_from_serving() {
     let disk = SimDisk::new(4);
     let specs = specs(2);
-    // Room enough that nothing is put behind a checkpoint.
+    // Large enough that no checkpoint is written.
     let mut config = StoreConfig { cache_bytes: 8 << 20, ..config() };
     config.journal.file_bytes = 1 << 20;
     let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
@@ -163,7 +164,8 @@ fn a_partition_with_large_batches_under_way_can_be_deleted() {
     run.shutdown();
 }
 
-/// A store whose first log is prepared for large batches, on a disk that is full then: what the log must hold, the last of it not durable.
+/// A store whose last large batch is blocked by a full disk. Also returns the log's expected content, and the
+/// commit that is not yet durable.
 fn with_a_batch_that_finds_no_space(
     disk: &SimDisk,
     specs: &[PartitionSpec],
@@ -212,7 +214,7 @@ fn a_large_batch_that_finds_no_space_waits_for_it_and_nothing_ends() {
 fn a_store_that_is_closed_while_a_large_batch_waits_for_space_says_so() {
     let disk = SimDisk::new(8);
     let (mut run, ..) = with_a_batch_that_finds_no_space(&disk, &specs(1));
-    assert!(run.store.shutdown().now_or_never().is_none(), "it waits for what was appended");
+    assert!(run.store.shutdown().now_or_never().is_none(), "shutdown waits for the pending append");
     run.settle();
     let is_told =
         |outcome: &Result<(), StorageError>| outcome.as_ref().is_err_and(StorageError::is_out_of_space);
@@ -228,7 +230,7 @@ fn a_log_that_cannot_be_prepared_for_large_batches_on_a_full_disk_takes_them_thr
     config.journal.max_commit_bytes = 1 << 20;
     let mut run = Run::open(&disk, config, specs.to_vec()).unwrap();
     let log = run.log(&specs[0]);
-    // Space is reserved for what comes after the first 4 MiB.
+    // Preallocation starts only after the first 4 MiB of a segment.
     disk.fill_up();
     let mut expected = Vec::new();
     append_many(&mut run, &log, 1000, u64::MAX, &mut expected);
@@ -271,7 +273,7 @@ fn a_batch_that_no_journal_file_can_hold_is_taken_as_soon_as_its_segment_is_read
         let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
         let log = run.log(&specs[0]);
         let (mut expected, mut refusals) = (Vec::new(), 0);
-        // More than one segment's worth, with others in between.
+        // More than one segment of batches that no journal file can hold, with small ones in between.
         for value in 0..25 {
             let bytes = huge(value);
             while let Err(refusal) = append(&log, &bytes) {

@@ -1,4 +1,5 @@
-//! A copy of a stopped store made of hard links (`cp -al`): it holds the same files, and must stay what it was.
+//! Tests of a hard-linked backup of a stopped store (`cp -al`): it shares the store's files, and must not
+//! change.
 
 use crate::{harness::*, keyed::*};
 use protocol::records::BatchOptions;
@@ -14,7 +15,7 @@ use storage::{
 
 const BACKUP: &str = "/backup";
 
-/// Links all that is in the data directory.
+/// Hard-links all files of the data directory into the backup. Returns their paths and contents.
 fn back_up(disk: &SimDisk) -> BTreeMap<PathBuf, Vec<u8>> {
     let files = disk.files().into_iter().filter(|file| file.starts_with(DATA));
     files
@@ -87,7 +88,7 @@ fn whatever_the_store_does_a_backup_of_hard_links_stays_as_it_was_and_can_be_ope
         }
         let backup = back_up(&disk);
 
-        // Two lives in which every kind of file is written to, cut, replaced and removed.
+        // Two runs in which every kind of file is written, truncated, replaced and removed.
         for life in 0..2 {
             let mut run = open(&disk, DATA);
             assert_eq!(run.report.offline, []);
@@ -104,7 +105,7 @@ fn whatever_the_store_does_a_backup_of_hard_links_stays_as_it_was_and_can_be_ope
         }
         for (file, content) in &backup {
             let now = disk.content(file).unwrap();
-            // What a crash has left behind the batches of a segment may have gone.
+            // Recovery may have trimmed the zeros that a crash left after a segment's batches.
             let is_same = now == *content
                 || is_crashed
                     && content.starts_with(&now)

@@ -1,4 +1,4 @@
-//! The shard's store from outside: what was acknowledged is there, whatever happens to the machine.
+//! Black-box tests of a shard's store: acknowledged data survives crashes and disk faults.
 
 mod basics;
 mod bypass;
@@ -11,7 +11,7 @@ mod compaction_transactions;
 mod crash;
 mod cut_readers;
 mod damage;
-#[allow(clippy::disallowed_methods, reason = "one of them measures")]
+#[allow(clippy::disallowed_methods, reason = "the benchmarks read the clock")]
 mod direct;
 mod direct_disk;
 mod failing;

@@ -1,4 +1,4 @@
-//! Partitions that other brokers were given while this one was down.
+//! Tests of partitions that were reassigned while this broker was down.
 
 use crate::harness::*;
 use std::rc::Rc;
@@ -16,7 +16,8 @@ fn is_held(held: &[i32]) -> impl Fn(&str) -> bool {
     move |name| names.iter().any(|held| held == name)
 }
 
-/// A store whose journal holds batches of partitions 0 and 1; those of 0 are in a segment, too, if `is_flushed`.
+/// The disk of a crashed store with batches of partitions 0 and 1. If `is_flushed`, they are in segments, and
+/// the journal has one more of partition 0.
 pub fn with_both(is_flushed: bool) -> SimDisk {
     let disk = SimDisk::new(1);
     let mut run = Run::open(&disk, small_store_config(0, 1), wanted(&[0, 1])).unwrap();
@@ -49,7 +50,8 @@ fn a_partition_that_has_moved_away_keeps_nobody_from_starting_and_leaves_nothing
         assert_eq!(stays.offsets().log_end_offset, Offset(8));
         assert!(!disk.files().iter().any(|path| path.to_string_lossy().contains("/orders-0/")));
 
-        // It comes back, and begins anew: also after a crash nothing of its former life is in it.
+        // When the partition is assigned here again it starts empty, and its former records do not reappear
+        // after a crash.
         let back = wanted(&[0]).remove(0);
         let id = back.id();
         let log = run.pool.run_until(run.store.create_partition(back)).unwrap();

@@ -1,4 +1,4 @@
-//! Logs that move between two data directories.
+//! Tests of log moves between two data directories.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;
@@ -22,7 +22,7 @@ fn partition() -> PartitionSpec {
     spec(0, &Rc::new(small_log_config()))
 }
 
-/// What survives a crash outside the disk: the metadata, and what the producer was told.
+/// The state that survives a crash outside the disk: the metadata, and the producer's acknowledged batches.
 #[derive(Default)]
 struct Known {
     directory: usize,
@@ -116,7 +116,7 @@ impl Node {
     }
 }
 
-/// Moves the log there and back while the first journal still has its earlier batches.
+/// Moves the log to the other directory and back, while the first journal still has its earlier batches.
 fn there_and_back(disk: &SimDisk, known: &mut Known) -> Outcome<()> {
     let mut node = Node::start(disk, known)?;
     for _ in 0..2 {

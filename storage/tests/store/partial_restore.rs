@@ -1,4 +1,4 @@
-//! `shards/` is restored from a backup, while the segments stay as they are.
+//! Tests of restoring only `shards/` from a backup, while the segments stay as they are.
 
 use crate::harness::*;
 use futures::executor::block_on;
@@ -36,7 +36,8 @@ fn restore(disk: &SimDisk, backup: &[(PathBuf, Vec<u8>)]) {
     backup.iter().for_each(|(path, content)| write(disk, path, content));
 }
 
-/// Takes a backup with `early` batches, appends 100 more, deletes the first 60 and restores `shards/`. Returns the rest.
+/// Takes a backup with `early` batches, appends 100 more, deletes the first 60 and restores `shards/`.
+/// Returns the rest.
 fn restore_after_a_deletion(early: u64, is_clean: bool) -> (SimDisk, Vec<Vec<u8>>) {
     let disk = SimDisk::new(1);
     let (mut run, spec) = open(&disk);

@@ -1,4 +1,5 @@
-//! Producer state is bounded, and neither the bound nor expiry costs an active producer its idempotence.
+//! Tests of the limit on producer state: neither the limit nor expiry breaks the idempotence of an active
+//! producer.
 
 use crate::harness::*;
 use protocol::records::{BatchOptions, BatchView};
@@ -62,7 +63,7 @@ impl Shard {
         matches!(&outcome, Err(error @ AppendError::TooManyProducers { .. }) if error.code().is_retriable())
     }
 
-    /// Lets time pass as the broker does, in ticks of a second.
+    /// Advances the clock as the broker does, in ticks of one second.
     fn pass(&mut self, ms: i64, check_interval_ms: i64) {
         for _ in 0..ms / 1000 {
             self.now_ms += 1000;
@@ -109,7 +110,7 @@ fn idle_producers_make_room_only_after_their_retries_are_over_and_a_refused_batc
     assert!(shard.is_refused(0, 1000, 1), "sequence 0 has to come first");
     shard.produce(0, 1000, 0).unwrap();
     shard.produce(0, 1000, 1).unwrap();
-    shard.produce(0, 7, 1).expect("a forgotten producer continues where it was");
+    shard.produce(0, 7, 1).expect("an expired producer can continue its sequence");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Partitions that are deleted and created again under the same id, as when a replica is reassigned away and back.
+//! Tests of partitions that are deleted and created again under the same id, as when a replica is reassigned
+//! away and back.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;

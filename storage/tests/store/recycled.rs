@@ -1,4 +1,5 @@
-//! Segments that are written over the files of deleted ones: old bytes never pass for new ones, and no space is kept that is not needed.
+//! Tests of segment recycling: stale bytes are never mistaken for new batches, and unneeded spare files are
+//! released.
 
 use crate::{harness::*, keyed::yield_now};
 use futures::{FutureExt, poll};
@@ -18,7 +19,7 @@ const BATCHES_IN_SEGMENT: i64 = 16;
 
 fn config() -> StoreConfig {
     let mut config = small_store_config(0, 1);
-    // Room enough that checkpoints are written only when a test says so.
+    // Large enough that checkpoints are written only when a test flushes.
     config.journal.file_bytes = 1 << 20;
     StoreConfig { recycle_from_bytes: 0, large_batch_bytes: 4000, cache_bytes: 8 << 20, ..config }
 }
@@ -28,7 +29,7 @@ fn partition() -> PartitionSpec {
     spec(0, &Rc::new(LogConfig { segment_bytes, ..small_log_config() }))
 }
 
-/// A batch that fills a block, so that no padding stands between it and old bytes.
+/// A batch that fills exactly one block, so that no padding separates it from stale bytes.
 fn block(value: i64) -> Vec<u8> {
     let bytes = batch(BatchOptions::default(), value as u64, 1, BLOCK - 70, NOW);
     assert_eq!(bytes.len(), BLOCK);
@@ -99,14 +100,14 @@ fn old_bytes_that_look_like_the_next_batches_are_not_taken_for_them() {
             shard.disk.corrupt(spare, position as u64, old ^ new);
         }
         shard.append(appended);
-        // This one is in the journal only.
+        // This batch is only in the journal.
         shard.run.append_durably(&shard.log, &batch(BatchOptions::default(), 7, 1, 50, NOW));
         assert_eq!(shard.recycled(), 1);
         let acknowledged = shard.read();
         let disk = shard.disk.crash(Survival::Everything, 1);
         let mut shard = Shard::open(disk, StoreConfig { shards, ..config() });
         assert!(shard.read() == acknowledged, "after {appended} batches: {:?}", shard.log.offsets());
-        assert!(shard.spares().is_empty(), "a start gives them back");
+        assert!(shard.spares().is_empty(), "recovery deletes spare files");
     }
 }
 
@@ -172,7 +173,8 @@ fn a_slow_reader_of_a_deleted_segment_does_not_get_what_is_written_there_next() 
     }
 }
 
-/// Runs `read` on a cold log, overtaken by `overtake` after one step, then after two, and so on; returns all outcomes.
+/// Runs `read` on a cold log, overtaken by `overtake` after one step, then after two, and so on; returns all
+/// outcomes.
 fn overtaken_at_every_step<R>(
     read: impl AsyncFn(PartitionLog<SimDisk>) -> R,
     overtake: impl Fn(&mut Shard),

@@ -1,4 +1,4 @@
-//! Damaged segments: detection, and repair from another replica.
+//! Tests of damaged segments: detection, and repair from another replica.
 
 use crate::{harness::*, keyed::*};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use storage::{
 
 const BATCHES: i64 = 40;
 
-/// Another replica, which has these batches except those within `lacking`.
+/// A mock replica that serves the batches in `content`, except the offsets in `missing`.
 pub struct Peer {
     pub content: Vec<u8>,
     pub lacking: Range<i64>,
@@ -78,7 +78,7 @@ pub fn scrub(run: &mut Run, log: &PartitionLog<SimDisk>) {
     }
 }
 
-/// Reads each offset: it is served as it was written, or not at all. Returns those that are not.
+/// Reads each offset, and checks that it is served unchanged or fails. Returns the offsets that fail.
 fn unreadable(run: &mut Run, log: &PartitionLog<SimDisk>, content: &[u8]) -> Vec<i64> {
     let mut failed = Vec::new();
     for batch in iter_batches(content).flatten() {
@@ -108,7 +108,8 @@ fn repairs_fully(disk: &SimDisk, peer: &Peer, context: &str) {
 fn a_flipped_byte_is_never_served_and_costs_only_its_batch() {
     let (intact, peer) = stopped();
     let size = peer.content.len() as u64 / BATCHES as u64;
-    // Every byte of a header, and some of the records: in the first, a middle and the last batch of a segment.
+    // Every byte of a header, and some of the records: in the first, a middle and the last batch of a
+    // segment.
     for (batch, byte) in
         [0, 3, 6].into_iter().flat_map(|batch| (0..64).chain([size - 1]).map(move |byte| (batch, byte)))
     {
@@ -198,7 +199,7 @@ fn a_power_failure_at_any_point_of_a_repair_hides_no_damage() {
     }
 }
 
-/// A killed store with ten batches in segments and ten in the journal, and all of them.
+/// A killed store with ten batches in segments and ten in the journal, and the bytes of all twenty.
 fn killed(config: &StoreConfig) -> (SimDisk, Vec<u8>) {
     let disk = SimDisk::new(1);
     let (mut run, log) = Run::open_cold(&disk, config, &wanted(), 10);
@@ -440,7 +441,7 @@ fn an_offset_that_falls_below_its_segment_is_damage_and_is_not_indexed() {
 #[test]
 fn retention_does_not_believe_a_damaged_time_index() {
     let (disk, _) = stopped();
-    // The highest byte that a timestamp of today uses.
+    // Corrupt the most significant nonzero byte of each timestamp.
     let index = segments(&disk)[0].with_extension("timeindex");
     (0..disk.content(&index).unwrap().len() as u64)
         .step_by(12)
@@ -669,7 +670,7 @@ fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
 #[test]
 fn a_segment_that_is_lost_before_the_first_checkpoint_never_leaves_a_silent_gap() {
     let (mut restored, mut config) = (0, small_store_config(0, 1));
-    // Large enough that the flusher writes no checkpoint by itself.
+    // Large enough that the flusher writes no checkpoint on its own.
     (config.cache_bytes, config.journal.file_bytes) = (4 << 20, 256 << 10);
     for operations in 1.. {
         let disk = SimDisk::new(1);

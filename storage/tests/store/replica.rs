@@ -1,4 +1,5 @@
-//! A follower's log: a leader's batches as they are, truncations and restarts, and the power failing at any moment of all that.
+//! Tests of a follower's log: verbatim appends of the leader's batches, truncations, resets, and power
+//! failures during any of them.
 
 use crate::harness::*;
 use protocol::records::{BatchOptions, BatchView, CheckedBatch, iter_batches};
@@ -18,7 +19,7 @@ fn replicated(partition: i32) -> PartitionSpec {
     }
 }
 
-/// A leader's batch.
+/// A batch with its offsets and leader epoch already assigned.
 fn leaders_batch(
     options: BatchOptions,
     base: i64,
@@ -51,7 +52,7 @@ fn store_durably(run: &mut Run, log: &PartitionLog<SimDisk>, batch: &[u8]) {
     run.pool.run_until(durable).unwrap();
 }
 
-/// All that the log holds, to its end.
+/// Reads the whole log, up to the log end offset.
 fn content(run: &mut Run, log: &PartitionLog<SimDisk>) -> Result<Vec<u8>, ReadError> {
     let end = log.offsets().log_end_offset;
     let (mut at, mut bytes) = (log.offsets().log_start_offset, Vec::new());
@@ -120,7 +121,7 @@ fn consumers_see_what_replication_has_committed_and_waiters_hear_of_it() {
     assert_eq!((log.offsets().durable_end_offset, log.offsets().high_watermark), (Offset(10), Offset(0)));
     assert!(!signal.has_fired(), "nothing is committed yet");
     assert!(log.advance_high_watermark(Offset(5)) && signal.has_fired());
-    // What is committed before it is durable here can be read once it is.
+    // Records that are committed before they are durable locally become readable once they are.
     assert!(log.advance_high_watermark(Offset(12)));
     assert_eq!(log.offsets().high_watermark, Offset(10));
     store_durably(&mut run, &log, &plain(10, 0, 5));
@@ -187,7 +188,7 @@ fn a_truncation_below_the_log_start_takes_the_start_along() {
     let (mut run, log, spec) = open(&disk);
     let batches = [plain(0, 0, 5), plain(5, 0, 5)];
     batches.iter().for_each(|batch| store_durably(&mut run, &log, batch));
-    // The leader's consumers begin at 8, where this log has something that will have to go.
+    // The leader's log start offset is 8, within a batch that this log has to truncate.
     log.advance_log_start(Offset(8)).unwrap();
     run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(5))).unwrap();
     let offsets = log.offsets();
@@ -228,7 +229,8 @@ fn another_replica_hears_the_epochs_of_what_consumers_may_not_read_any_more() {
     run.pool.run_until(run.store.flush()).unwrap();
     assert_eq!(log.leader_epochs(), epochs);
     drop(run);
-    // What a leader cannot tell the epoch of it cannot compare: its follower would take it for another's log.
+    // Without the epochs of these batches a leader could not compare logs, and its follower would consider
+    // its own log diverged.
     let (_run, log, _) = open(&disk.crash(Survival::Nothing, 1));
     assert_eq!((log.first_batch_offset(), log.offsets().log_start_offset), (Offset(0), Offset(12)));
     assert_eq!(log.leader_epochs(), epochs);
@@ -237,7 +239,7 @@ fn another_replica_hears_the_epochs_of_what_consumers_may_not_read_any_more() {
     assert_eq!(
         ends,
         [(0, 12), (3, 12), (4, 15)].map(Some),
-        "consumers hear nothing of what they cannot read"
+        "consumers get no offset below the log start offset"
     );
 }
 
@@ -252,7 +254,8 @@ fn producers_are_what_they_were_before_the_batches_that_went() {
             base_sequence,
             ..BatchOptions::default()
         };
-        // Producer 1 has more batches after the cut than are remembered, producer 2 none before it.
+        // Producer 1 has more batches after the truncation point than its state retains, and producer 2 has
+        // none before it.
         for i in 0..8 {
             store_durably(&mut run, &log, &leaders_batch(of_producer(1, i), i.into(), 0, 1, 10));
         }
@@ -301,7 +304,7 @@ fn what_was_cut_off_stays_away_also_when_the_number_of_shards_changes() {
     run.pool.run_until(run.store.finish_migration()).unwrap();
     let log = run.log(&specs[0]);
     assert_eq!(content(&mut run, &log).unwrap(), batches[0]);
-    // The new journal counts its commits anew: what it holds must count.
+    // The new journal reuses commit numbers, and its entries must still be replayed.
     let next = plain(5, 1, 2);
     store_durably(&mut run, &log, &next);
     drop(run);
@@ -311,14 +314,14 @@ fn what_was_cut_off_stays_away_also_when_the_number_of_shards_changes() {
     assert_eq!(content(&mut run, &log).unwrap(), [batches[0].clone(), next].concat());
 }
 
-// ---- the power fails
+// ---- power failures
 
-/// What a log may hold after a crash.
+/// A state that a log may have after a crash.
 #[derive(Clone, Default)]
 struct State {
     start: i64,
     batches: Vec<Vec<u8>>,
-    /// As many of them are durable.
+    /// The number of leading batches that are durable.
     durable: usize,
 }
 
@@ -347,7 +350,7 @@ impl State {
     }
 }
 
-/// The states that are possible: one, unless a crash has interrupted a cut.
+/// The possible states: only one, unless a crash has interrupted a truncation or reset.
 struct Model {
     states: Vec<State>,
 }
@@ -357,7 +360,8 @@ impl Model {
         self.states.last_mut().unwrap()
     }
 
-    /// Answers false if the power has failed during the check: there will be another one.
+    /// Checks that the log is in a possible state. Returns false if the power failed during the check, which
+    /// is repeated after the next restart.
     fn check(&mut self, run: &mut Run, disk: &SimDisk, log: &PartitionLog<SimDisk>, context: &str) -> bool {
         assert!(log.offline_reason().is_none(), "{context}: {:?}", log.offline_reason());
         let bytes = match content(run, log) {
@@ -374,7 +378,7 @@ impl Model {
             let spans: Vec<_> = iter_batches(&bytes)
                 .map(|b| b.map(|b| (b.base_offset(), b.leader_epoch(), b.size())).unwrap())
                 .collect();
-            panic!("{context}: {:?} holds {spans:?}, which it cannot", log.offsets());
+            panic!("{context}: {:?} holds {spans:?}, which matches no possible state", log.offsets());
         };
         assert_eq!(log.leader_epochs(), state.epochs(), "{context}");
         let known = log.producers();
@@ -403,17 +407,18 @@ fn work(run: &mut Run, spec: &PartitionSpec, model: &mut Model, random: &mut Ran
                 new.durable = kept;
                 model.states.push(new);
                 match run.pool.run_until(run.store.truncate_to(&spec.id(), to)) {
-                    // What was not cut may be neither durable nor in memory any more.
+                    // The truncation is durable, so the old state is no longer possible.
                     Ok(()) => drop(model.states.remove(0)),
                     Err(_) => return,
                 }
-                // Without a cut nothing is known of what is durable.
+                // A truncation to the log end syncs nothing, so take the durable end from the log.
                 let durable_end = log.offsets().durable_end_offset;
                 let state = model.now();
                 state.durable = state.batches.iter().take_while(|batch| end_of(batch) <= durable_end).count();
             }
             4 if random.below(4) == 0 => {
-                // A log that is copied again restarts at the leader's log start, which may even be below its own.
+                // A log that is copied again restarts at the leader's log start, which may even be below its
+                // own.
                 let at = match random.below(3) {
                     0 => model.now().end().0 + random.below(30) as i64,
                     1 => model.now().start,
@@ -478,7 +483,7 @@ fn lives(
     let mut random = Random(seed);
     let mut operations = 0;
     for life in 0..=count {
-        let context = format!("seed {seed}, life {life} of {count}, {survival:?}");
+        let context = format!("seed {seed}, cycle{life} of {count}, {survival:?}");
         if let Some(at) = crash_at(life).filter(|_| life < count) {
             disk.crash_at(disk.operations() + at);
         }
@@ -503,18 +508,18 @@ fn journal_only() -> StoreConfig {
     small_store_config(0, 1)
 }
 
-/// Most batches go straight to their segment.
+/// Most batches are written directly to their segment.
 fn direct() -> StoreConfig {
     StoreConfig { large_batch_bytes: 300, ..small_store_config(0, 1) }
 }
 
-/// The same because their log is busy.
+/// Most batches bypass the journal because their log is busy.
 fn bypassing() -> StoreConfig {
     let journal_bypass = storage::store::JournalBypass::Always;
     StoreConfig { journal_bypass, busy_log_bytes: 400, ..small_store_config(0, 1) }
 }
 
-/// A journal file is full after a few commits, and so between two truncations.
+/// A journal file fills up after a few commits, so files are retained between truncations.
 fn retaining() -> StoreConfig {
     let mut config = retaining_config();
     (config.journal.file_bytes, config.journal.max_files) = (20 << 10, 12);

@@ -1,4 +1,4 @@
-//! Space that is held without records is bounded, and released before a producer is rejected.
+//! Tests of space reservations: they are bounded, and released before a producer is rejected.
 
 use crate::harness::*;
 use futures::FutureExt;
@@ -25,7 +25,7 @@ struct Shard {
     disk: SimDisk,
     run: Run,
     specs: Vec<PartitionSpec>,
-    /// What each log must hold.
+    /// The expected content of each log.
     expected: Vec<Vec<u8>>,
 }
 
@@ -73,13 +73,13 @@ impl Shard {
         files.map(|file| self.disk.content(&file).unwrap().len() as u64).sum()
     }
 
-    /// How much longer the segment files are than the records.
+    /// The size of the segment files minus the size of the records.
     fn surplus_bytes(&self) -> u64 {
         let segments = self.file_bytes(|name| name.contains("/topics/") && name.ends_with(".log"));
         segments.saturating_sub(self.expected.iter().map(|log| log.len() as u64).sum())
     }
 
-    /// Another program takes all but this much of the volume.
+    /// Leaves only `bytes` free, as if another program had filled the volume.
     fn leave_free(&self, bytes: u64) {
         self.disk.set_capacity(self.file_bytes(|_| true) + bytes);
     }
@@ -129,7 +129,8 @@ fn records_fill_the_volume_before_a_producer_is_rejected() {
     shard.assert_has_all_records();
 }
 
-/// Two shards of a volume on which space has become short. Only the first has reservations, and only the second has noticed.
+/// Two shards on a volume that is low on space. Only the first has reservations, and only the second has
+/// measured the shortage.
 fn holding_and_waiting() -> (Shard, Shard) {
     let config = StoreConfig { device: Some(Arc::new(Device::new(2, None))), ..config() };
     let holding = Shard::with_reservations(256 * MIB, config.clone(), 4);

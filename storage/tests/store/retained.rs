@@ -1,4 +1,4 @@
-//! Journal files that are kept instead of being copied: what readers, operators and the disk see.
+//! Tests of retained journal files: reads, draining, disk usage, damage and operator procedures.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -35,7 +35,7 @@ struct Topic {
 }
 
 impl Topic {
-    /// About 5 MB, in several segments of each partition.
+    /// Creates a topic with about 5 MB, in several segments per partition.
     fn new(config: StoreConfig) -> Topic {
         let log_config = Rc::new(LogConfig { segment_bytes: 400_000, ..small_log_config() });
         let specs: Vec<_> = (0..PARTITIONS as i32).map(|partition| spec(partition, &log_config)).collect();

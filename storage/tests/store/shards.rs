@@ -1,4 +1,4 @@
-//! A restart with another number of shards.
+//! Tests of restarts with a different number of shards.
 
 use crate::harness::*;
 use futures::executor::block_on;
@@ -14,7 +14,7 @@ use storage::{
 
 const PARTITIONS: usize = 4;
 
-/// Opens all shards, each with its partitions. `finish` makes the change count.
+/// Opens all shards, each with its partitions. `finish` commits the migration.
 fn open_all(disk: &SimDisk, shards: u32, specs: &[PartitionSpec], finish: bool) -> Vec<Run> {
     let mut runs: Vec<Run> = (0..shards)
         .map(|shard| {
@@ -38,7 +38,8 @@ fn partitions_follow_the_number_of_shards_and_keep_everything() {
     let mut expected = vec![Vec::new(); PARTITIONS];
     for (life, shards) in [1, 2, 3, 1, 1, 2].into_iter().enumerate() {
         if life % 2 == 1 {
-            // The power fails after all shards are open, before the change counts: the next start begins it anew.
+            // The power fails after all shards are open but before the migration is committed, so the next
+            // start repeats it.
             drop(open_all(&disk, shards, &specs, false));
             disk = disk.crash(Survival::AnySubset, life as u64);
         }
@@ -46,7 +47,7 @@ fn partitions_follow_the_number_of_shards_and_keep_everything() {
         for (p, spec) in specs.iter().enumerate() {
             let run = &mut runs[p % shards as usize];
             let log = run.log(spec);
-            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "life {life}, partition {p}");
+            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "round{life}, partition {p}");
             for i in 0..10 + life as u64 * 7 {
                 let options = BatchOptions {
                     producer_id: 5,

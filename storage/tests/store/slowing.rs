@@ -1,4 +1,5 @@
-//! A producer that is faster than the flusher: it is slowed down as the room fills up, and never stopped. Time is the turns of the simulated disk.
+//! Tests of append throttling: a producer that is faster than the flusher is slowed down as the cache fills,
+//! but never stalls. Time is measured in executor iterations.
 
 use crate::harness::*;
 use futures::FutureExt;
@@ -6,7 +7,7 @@ use protocol::records::BatchOptions;
 use std::{future::poll_fn, rc::Rc, task::Poll};
 use storage::{StoreConfig, disk::SimDisk};
 
-/// Appends that the producer tries in one turn of the executor.
+/// The appends that the producer attempts per executor iteration.
 const TRIES_PER_TURN: usize = 2;
 const APPENDS: usize = 4000;
 
@@ -18,7 +19,7 @@ fn config() -> StoreConfig {
     config
 }
 
-/// Lets each of the store's tasks that can go on do so once.
+/// Polls each of the store's ready tasks once.
 async fn turn() {
     let mut is_over = false;
     poll_fn(|cx| {
@@ -31,10 +32,10 @@ async fn turn() {
     .await;
 }
 
-/// Whether the producer could append, try by try.
+/// Returns whether each append attempt was admitted, and the peak utilization of the cache.
 fn tries_of_a_hasty_producer() -> (Vec<bool>, f64) {
     let disk = SimDisk::new(3);
-    // Small segments: to close one takes many operations.
+    // Small segments slow the flusher down, because each roll takes many operations.
     let log_config = Rc::new(small_log_config());
     let specs: Vec<_> = (0..2).map(|p| spec(p, &log_config)).collect();
     let mut run = Run::open(&disk, config(), specs.clone()).unwrap();
@@ -53,7 +54,7 @@ fn tries_of_a_hasty_producer() -> (Vec<bool>, f64) {
         }
         assert!(run.ended.borrow().is_empty());
     }
-    // Nothing that waits is forgotten.
+    // Capacity must become available again once the store is idle.
     run.settle();
     assert!(run.store.wait_for_room().now_or_never().is_some());
     (tries, most_used)

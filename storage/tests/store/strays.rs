@@ -1,4 +1,4 @@
-//! Partitions that the metadata does not account for keep all their records.
+//! Tests of stray partitions, which are unknown to the metadata and must keep all their records.
 
 use crate::{
     harness::*,
@@ -12,7 +12,7 @@ use storage::{
 };
 use uuid::Uuid;
 
-/// The records that [`with_both`] appends to each partition.
+/// The records that [`with_two_partitions`] appends to each partition.
 const RECORDS: i32 = 8;
 
 fn unknown() -> StoreConfig {

@@ -1,4 +1,5 @@
-//! Rules by time: they hold also for what is only in the journal yet, and for records without timestamps.
+//! Tests of time-based retention, compaction and rolling, for records that are only in the journal or have no
+//! timestamps.
 
 use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions, Origin};
@@ -10,7 +11,7 @@ use storage::{
     disk::{SimDisk, sim::Survival},
 };
 
-/// One compaction, as the broker asks for it: nobody flushes beforehand.
+/// Runs one compaction pass as the broker does, without a preceding flush.
 fn clean(run: &mut Run, now_ms: i64) -> Option<CleanReport> {
     run.pool
         .run_until(run.store.clean_next(&InlineHost, &cleaner_config(), ProvenWallClockMs(now_ms)))
@@ -23,14 +24,14 @@ fn put(run: &mut Run, log: &PartitionLog<SimDisk>, key: u64, value: &[u8], times
     run.append_durably(log, &builder.build().unwrap());
 }
 
-/// A store in which nothing but a rule makes anybody flush.
+/// A store large enough that only retention or compaction triggers a flush.
 fn open(disk: &SimDisk, specs: &[PartitionSpec]) -> Run {
     let mut config = StoreConfig { cache_bytes: 4 << 20, ..small_store_config(0, 1) };
     config.journal.file_bytes = 1 << 20;
     Run::open(disk, config, specs.to_vec()).unwrap()
 }
 
-/// Bytes that have been brought into segments.
+/// The bytes flushed to segments so far.
 fn flushed(run: &Run) -> u64 {
     run.store.stats().flushed_bytes
 }
@@ -52,10 +53,10 @@ fn a_record_in_the_journal_is_compacted_as_soon_as_its_lag_is_over_and_others_st
     assert_eq!((report.partition, report.clean_end), (specs[0].id(), Offset(3)));
     let logs: Vec<_> = specs.iter().map(|spec| run.log(spec)).collect();
     assert_eq!(logs.iter().map(|log| run.rows(log).len()).collect::<Vec<_>>(), [1, 3, 3]);
-    assert_eq!(flushed(&run), logs[1].size_bytes(), "that is one log");
+    assert_eq!(flushed(&run), logs[1].size_bytes(), "only one log was flushed");
     assert_eq!(clean(&mut run, NOW + 5_001), None);
 
-    // The journal has the records still.
+    // The journal still has the removed records, which must not reappear.
     drop((run, logs));
     let disk = disk.crash(Survival::Nothing, 2);
     let mut run = open(&disk, &specs);
@@ -98,7 +99,7 @@ fn retention_by_time_reaches_what_is_only_in_the_journal() {
     assert_eq!((start(&run, 0), start(&run, 1)), (Offset(3), Offset(0)));
 }
 
-/// Appends a record without a timestamp when the clock says `now_ms`.
+/// Appends a record without a timestamp at the time `now_ms`.
 fn put_timeless(run: &mut Run, log: &PartitionLog<SimDisk>, now_ms: i64) {
     let bytes = batch(BatchOptions::default(), 1, 1, 100, -1);
     let context = AppendContext {
@@ -112,7 +113,7 @@ fn put_timeless(run: &mut Run, log: &PartitionLog<SimDisk>, now_ms: i64) {
     run.pool.run_until(durable).unwrap();
 }
 
-/// What happens between the appends and the look of retention.
+/// The event between the appends and the retention check.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Meanwhile {
     Nothing,
@@ -134,7 +135,7 @@ fn records_without_timestamps_expire_by_the_time_of_the_last_append() {
         if meanwhile != Meanwhile::Nothing {
             run.pool.run_until(run.store.flush()).unwrap();
         }
-        // What a stop does to the files, or a start, is no append.
+        // File changes during shutdown or recovery must not count as appends.
         disk.set_time(NOW + 50_000);
         match meanwhile {
             Meanwhile::Nothing | Meanwhile::Flush => {}
@@ -168,7 +169,7 @@ fn a_segment_without_timestamps_is_closed_when_its_time_is_over() {
     for (seconds, count) in [(0, 1), (60, 1), (61, 2), (121, 2), (122, 3)] {
         put_timeless(&mut run, &log, NOW + 1000 * seconds);
         if seconds != 60 {
-            // The flusher's time is of no interest: one flush may bring what belongs to two segments.
+            // The time of the flush is irrelevant: one flush may write batches of two segments.
             run.pool.run_until(run.store.flush()).unwrap();
             assert_eq!(segments(&disk), count, "after {seconds} s");
         }

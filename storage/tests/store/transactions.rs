@@ -1,4 +1,4 @@
-//! Transactions as a log knows them, compared with a naive model: a walk over all batches that the log holds.
+//! Tests of a log's transaction state, including a comparison with a naive model that scans all batches.
 
 use crate::harness::*;
 use protocol::records::{
@@ -15,9 +15,10 @@ use storage::{
     store::HighWatermarkMode,
 };
 
-// ---- what is appended
+// ---- helpers
 
-/// Versions of the protocol: with the first all transactions of a producer have one epoch, with the second each has its own.
+/// Transaction versions: in version 1 all transactions of a producer share an epoch, and in version 2 each
+/// has its own.
 const ONE_EPOCH: i16 = 1;
 const OWN_EPOCHS: i16 = 2;
 
@@ -39,7 +40,7 @@ fn append_as(
     log.append(bytes, &validate(bytes, &limits, NOW).unwrap(), context(origin, version))
 }
 
-/// A client's batch of some records.
+/// Appends a client batch with `records` records.
 fn produce(
     log: &PartitionLog<SimDisk>,
     options: BatchOptions,
@@ -86,7 +87,7 @@ fn producer(log: &PartitionLog<SimDisk>, id: i64) -> Option<ActiveProducer> {
     log.producers().into_iter().find(|known| known.producer_id.0 == id)
 }
 
-// ---- rules of appends
+// ---- append validation
 
 #[test]
 fn a_transaction_holds_the_last_stable_offset_until_its_marker_is_committed() {
@@ -111,7 +112,7 @@ fn a_transaction_holds_the_last_stable_offset_until_its_marker_is_committed() {
     produce(&log, BatchOptions::default(), 1).unwrap();
     all_durable(&mut run);
     assert_eq!(log.open_transaction(ProducerId(7)), None);
-    assert_eq!(stable(&log), 2, "the marker may still be taken back");
+    assert_eq!(stable(&log), 2, "the marker may still be truncated");
     assert_eq!(unstable(&run), [(None, 4)]);
     log.advance_high_watermark(Offset(7));
     assert_eq!((stable(&log), unstable(&run)), (7, vec![]));
@@ -152,7 +153,7 @@ fn with_an_epoch_for_each_transaction_a_marker_ends_one_once_and_a_late_one_ends
         assert!(repeated.duplicate && repeated.last_offset == first.last_offset);
     }
     assert_eq!(log.offsets().log_end_offset, log_end, "nothing was appended");
-    // The next transaction has begun; what ended the last one does not end it.
+    // The previous transaction's marker must not end the next transaction.
     produce(&log, data(7, 4, 0, true), 1).unwrap();
     for epoch in [3, 4] {
         let late = end(&log, (7, epoch), false, 5, OWN_EPOCHS).unwrap_err();
@@ -199,7 +200,8 @@ fn a_marker_without_a_transaction_keeps_out_what_is_late() {
     let amid = produce(&log, data(7, 4, 2, true), 1).unwrap_err();
     assert!(matches!(amid, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }), "{amid}");
     produce(&log, data(7, 4, 0, true), 1).unwrap();
-    // Of this one nothing is known: the first batch of a transaction has sequence number 0, unless all transactions have one epoch.
+    // For an unknown producer, the first batch of a transaction must have sequence number 0, except in
+    // transaction version 1.
     let amid = produce(&log, data(8, 0, 2, true), 1).unwrap_err();
     assert!(matches!(amid, AppendError::OutOfOrderSequence { got: 2, expected: 0, .. }), "{amid}");
     append_as(&log, &batch(data(8, 0, 2, true), 0, 1, 60, NOW), Origin::Client, ONE_EPOCH).unwrap();
@@ -236,7 +238,7 @@ fn markers_survive_a_power_failure_whatever_the_durability() {
     drop(run);
     let run = Run::open(&disk.crash(Survival::Nothing, 1), config, vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
-    assert_eq!(log.offsets().log_end_offset, Offset(2), "what came behind the marker was only written");
+    assert_eq!(log.offsets().log_end_offset, Offset(2), "the batch after the marker was not synced");
     assert_eq!((log.open_transaction(ProducerId(7)), stable(&log)), (None, 2));
 }
 
@@ -257,7 +259,7 @@ fn who_has_an_open_transaction_is_not_forgotten() {
     assert_eq!(known_at(0), [7, 8]);
     assert_eq!(known_at(1_000), [7]);
     end(&log, (7, 1), true, 0, OWN_EPOCHS).unwrap();
-    assert_eq!(known_at(1_001), [7], "its time begins with the marker");
+    assert_eq!(known_at(1_001), [7], "its idle time begins with the marker");
     assert_eq!(known_at(2_000), []);
 }
 
@@ -361,11 +363,11 @@ fn closed_segments_tell_which_transactions_were_aborted_and_damaged_ones_find_ou
         }
         (run, log) = open(&disk, &spec);
     }
-    // Retention takes the files along.
+    // Retention deletes the transaction indexes with their segments.
     run.pool.run_until(log.delete_records(Offset(220))).unwrap();
     run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
     assert_eq!(indexes(&disk).len(), 0);
-    // Who has read there before must not take all for committed.
+    // A reader that fetched this range earlier must get an error, or it would treat all records as committed.
     run.pool.run_until(log.aborted_transactions(Offset(0), Offset(22))).unwrap_err();
 }
 
@@ -411,7 +413,7 @@ fn a_log_without_aborted_transactions_has_no_index_of_them() {
     assert!(indexes(&disk).is_empty());
 }
 
-// ---- any order of all that
+// ---- model-based test
 
 /// A batch as the model sees it.
 #[derive(Debug, Clone, Copy)]
@@ -431,7 +433,7 @@ enum What {
     End { committed: bool, coordinator_epoch: i32 },
 }
 
-/// All that the log holds.
+/// All batches of the log.
 #[derive(Debug, Default)]
 struct Model {
     batches: Vec<Seen>,
@@ -450,7 +452,7 @@ impl Model {
             None if batch.is_transactional() => What::Transactional,
             None => What::Plain,
         };
-        assert_eq!(base.0, self.end(), "nothing takes offsets but what was appended");
+        assert_eq!(base.0, self.end(), "offsets are contiguous");
         self.batches.push(Seen {
             base: base.0,
             end: base.0 + i64::from(batch.last_offset_delta()) + 1,
@@ -491,7 +493,7 @@ impl Model {
         known
     }
 
-    /// The last stable offset: by what lies below the high watermark.
+    /// The last stable offset, computed from the batches below the high watermark.
     fn stable(&self, high_watermark: i64, log_start: i64) -> i64 {
         let mut open = BTreeMap::new();
         for seen in self.batches.iter().filter(|seen| seen.base < high_watermark) {
@@ -505,7 +507,7 @@ impl Model {
         first.clamp(log_start, high_watermark)
     }
 
-    /// First offset and marker of each transaction that was aborted, with its producer.
+    /// The producer id, first offset and marker offset of each aborted transaction.
     fn aborted(&self) -> Vec<(i64, i64, i64)> {
         let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
         for seen in &self.batches {
@@ -521,7 +523,7 @@ impl Model {
         aborted
     }
 
-    /// What readers of committed records are told, from any offset on.
+    /// Checks the aborted transactions that the log reports for random offset ranges.
     fn check_aborted(&self, run: &mut Run, log: &PartitionLog<SimDisk>, random: &mut Random, context: &str) {
         let (start, end) = (log.offsets().log_start_offset.0, stable(log));
         for _ in 0..3 {
@@ -550,8 +552,9 @@ impl Model {
         assert_eq!(known.collect::<Vec<_>>(), expected.into_values().collect::<Vec<_>>(), "{context}");
     }
 
-    /// What a producer, or its coordinator, would append next. Producers 0 and 1 have an epoch for each transaction, 2 and 3 one for all, 4 is a coordinator that commits
-    /// offsets in transactions, 5 is only idempotent.
+    /// Returns the next batch or marker for `producer`. Producers 0 and 1 use transaction version 2,
+    /// producers 2 and 3 use version 1, 4 is a coordinator that commits offsets in transactions, and 5 is
+    /// only idempotent.
     fn next(&mut self, producer: i64, random: &mut Random) -> (Vec<u8>, Origin, i16) {
         let known = self.producers().remove(&producer);
         let (epoch, last_sequence) = known.as_ref().map_or((0, -1), |p| (p.producer_epoch, p.last_sequence));

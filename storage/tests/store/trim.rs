@@ -1,4 +1,4 @@
-//! Delete-records, retention, deletion of partitions, look-ups by timestamp.
+//! Tests of DeleteRecords, retention, partition deletion, timestamp lookups and low disk space.
 
 use crate::harness::*;
 use protocol::records::BatchOptions;
@@ -11,7 +11,8 @@ use storage::{
     store::{StrayReport, TopicStatus, remove_gone_partitions},
 };
 
-/// A store whose partition has 100 batches of about 1 KiB with timestamps `NOW`, `NOW` + 10, …, all in segments.
+/// A store whose partition has 100 batches of about 1 KiB with timestamps `NOW`, `NOW` + 10, …, all in
+/// segments.
 fn filled(disk: &SimDisk, config: LogConfig) -> (Run, PartitionSpec, Vec<Vec<u8>>) {
     let spec = spec(0, &Rc::new(config));
     let mut run = Run::open(disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
@@ -81,7 +82,7 @@ fn deleted_records_stay_deleted() {
     assert_eq!(
         run.pool.run_until(log.delete_records(Offset(50))).unwrap(),
         Offset(101),
-        "it never goes back"
+        "the log start offset never decreases"
     );
     assert!(run.pool.run_until(log.delete_records(Offset(201))).is_err());
     drop(run);
@@ -89,7 +90,7 @@ fn deleted_records_stay_deleted() {
     let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
     assert_eq!(log.offsets().log_start_offset, Offset(101));
-    // The batch that holds offset 101 comes whole; consumers skip what they did not ask for.
+    // The batch that holds offset 101 is returned whole; consumers skip the earlier records.
     assert_eq!(run.read_all(&log, Offset(101), 5000), all[50..].concat());
     assert_eq!(run.pool.run_until(log.delete_records(Offset(-1))).unwrap(), Offset(200));
     let report = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
@@ -211,7 +212,7 @@ fn a_log_that_may_use_the_reserve_grows_until_the_rest_is_needed_for_what_was_ac
         run.store.writable().is_ok()
     };
     // The harness has a limit of 1 MiB.
-    assert!(!with_free_space(700 << 10), "others are refused");
+    assert!(!with_free_space(700 << 10), "other logs are rejected");
     append(&log, &bytes).unwrap();
     assert!(!with_free_space(500 << 10));
     let refused = append(&log, &bytes).unwrap_err();
@@ -237,7 +238,7 @@ fn a_producer_hears_of_want_of_space_and_not_of_the_gap_that_it_leaves() {
         let refused = append(&log, &sent(sequence)).unwrap_err();
         assert_eq!(refused.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR, "{sequence}");
     }
-    assert!(append(&log, &sent(0)).unwrap().duplicate, "what is there needs no space");
+    assert!(append(&log, &sent(0)).unwrap().duplicate, "a duplicate needs no space");
     disk.set_free_space(1 << 30);
     run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
     let refused = append(&log, &sent(2)).unwrap_err();
@@ -257,7 +258,7 @@ fn a_disk_that_has_run_full_takes_nothing_before_a_flush_succeeds_whatever_it_sa
         if run.store.writable().is_err() {
             break;
         }
-        // The journal has no room as soon as the flusher has none.
+        // The journal fills up once the flusher runs out of space.
         let _ = append(&log, &bytes);
     }
     for _ in 0..3 {
@@ -280,7 +281,7 @@ fn a_partition_is_deleted_when_the_journal_has_room_again() {
     let specs = [spec(0, &config), spec(1, &config)];
     let mut run = Run::open(&disk, small_store_config(0, 1), specs.to_vec()).unwrap();
     let log = run.log(&specs[0]);
-    // Nothing runs meanwhile that could make room.
+    // The flusher does not run during these appends, so the journal fills up.
     let refused =
         (0..100).find_map(|value| append(&log, &batch(BatchOptions::default(), value, 1, 8000, NOW)).err());
     assert!(
@@ -320,7 +321,7 @@ fn what_a_flush_has_written_before_the_disk_was_full_is_synced_whatever_the_next
         let other = run.log(spec);
         run.append_durably(&other, &batch(BatchOptions::default(), 0, 1, 10, NOW));
     }
-    // The first 4 MiB of a segment need no space to be reserved.
+    // The first 4 MiB of a segment need no preallocation.
     disk.fill_up();
     let mut ticks = 0;
     let mut tick = |run: &mut Run| {
@@ -332,13 +333,13 @@ fn what_a_flush_has_written_before_the_disk_was_full_is_synced_whatever_the_next
     };
     tick(&mut run);
     assert!(run.store.writable().is_err() && run.store.stats().flushed_bytes > 3 << 20);
-    // Fewer logs share a round then, so it takes less.
+    // With fewer dirty logs, the next round covers fewer commits.
     for spec in &specs[1..] {
         run.pool.run_until(run.store.delete_partition(&spec.id())).unwrap();
     }
     let rounds = run.store.stats().flush_rounds;
     (0..6).for_each(|_| tick(&mut run));
-    assert!(run.store.stats().flush_rounds > rounds, "what needs no space is released");
+    assert!(run.store.stats().flush_rounds > rounds, "commits that need no more space are released");
     drop((run, log));
     let disk = disk.crash(Survival::Nothing, 5);
     disk.make_room();

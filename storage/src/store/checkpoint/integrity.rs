@@ -1,4 +1,5 @@
-//! What a checkpoint says, from format version 2 on, about the files that a log must have and about its damage.
+//! The integrity section of a checkpoint entry (format version 2 and later): the files that a log must have,
+//! and its damage.
 //!
 //! ```text
 //! integrity = gaps below i64, mixed below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
@@ -6,8 +7,8 @@
 //!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64],
 //!                                    [size after the swap u64]}
 //! ```
-//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of two sizes),
-//! 8 (the checksum follows) and 16 (the timestamp follows).
+//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of
+//! two sizes), 8 (the checksum follows) and 16 (the timestamp follows).
 
 use super::{Reader, Unreadable};
 use crate::{
@@ -22,10 +23,10 @@ const BEING_REPLACED: u8 = 4;
 const HAS_CHECKSUM: u8 = 8;
 const HAS_TIMESTAMP: u8 = 16;
 
-/// See the module.
+/// The closed segments and the known damage of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Integrity {
-    /// From here on every offset has a record, unless it is missing.
+    /// From this offset on, every offset has a record unless `damage` lists it as missing.
     pub gaps_below: Offset,
     pub damage: Damage,
     pub is_active_corrupt: bool,
@@ -33,7 +34,7 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Of a log with these segments.
+    /// The last of `segments` is the active segment.
     pub fn new(segments: &[SegmentMeta], gaps_below: Offset, damage: Damage) -> Self {
         let (active, closed) = segments.split_last().unzip();
         let is_active_corrupt = active.is_some_and(|active| active.is_corrupt);

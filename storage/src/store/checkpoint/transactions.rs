@@ -1,12 +1,12 @@
-//! What a checkpoint says of transactions.
+//! The transaction section of a checkpoint entry.
 //!
 //! ```text
-//! transactions = producers u32 × {id i64, more},
-//!                undo u32 × {offset i64, id i64, was known u8, [producer, more]},
+//! transactions = producers u32 × {id i64, state},
+//!                undo u32 × {offset i64, id i64, was known u8, [producer, state]},
 //!                aborted u32 × {id i64, first offset i64, marker's offset i64, last stable offset i64}
-//! more         = coordinator epoch i32 (-1 none), transaction start i64 (-1 none), last offset i64, last timestamp i64
+//! state        = coordinator epoch i32 (-1 none), transaction start i64 (-1 none), last offset i64, last timestamp i64
 //! ```
-//! Only those producers are listed of which there is more to be said than what `producer` says.
+//! A producer is listed only if its state cannot be derived from its `producer` entry.
 
 use super::{PartitionCheckpoint, Reader, Unreadable, put_producer};
 use crate::aborted::Aborted;
@@ -17,7 +17,7 @@ use crate::types::{Offset, ProducerId};
 const NONE: i64 = -1;
 
 impl PartitionCheckpoint {
-    /// Whether there is anything to be said of transactions.
+    /// Whether the entry needs a transaction section.
     pub(super) fn has_transactions(&self) -> bool {
         !self.undo.is_empty()
             || !self.aborted.is_empty()
@@ -51,7 +51,7 @@ impl PartitionCheckpoint {
     }
 
     pub(super) fn read_transactions(&mut self, r: &mut Reader<'_>) -> Result<(), Unreadable> {
-        // Both lists are in the order of the ids.
+        // Both lists are sorted by producer id.
         let mut producers = self.producers.iter_mut();
         for _ in 0..r.u32()? {
             let id = ProducerId(r.i64()?);
