@@ -1,5 +1,4 @@
-//! What can go wrong in storage, as far as a caller can act on it. All errors are cheap to clone, because one failed sync
-//! answers thousands of waiters.
+//! Storage errors. All are cheap to clone, because one failed sync is reported to thousands of waiters.
 
 use crate::types::TopicIdPartition;
 use std::{
@@ -8,10 +7,10 @@ use std::{
     sync::Arc,
 };
 
-/// What was attempted on the disk, as a verb.
+/// The failed operation, as a verb for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskOperation {
-    /// To make something durable: "sync", "sync directory". If that fails nobody knows what is durable.
+    /// "sync" or "sync directory", for example. After a failed sync, it is unknown which data is durable.
     Sync(&'static str),
     /// Anything else: "open", "write".
     Other(&'static str),
@@ -30,30 +29,24 @@ impl fmt::Display for DiskOperation {
     }
 }
 
-/// A failed disk operation, with what was attempted and on which file.
+/// A failed disk operation and its path.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot {op} {}: {source}", path.display())]
 pub struct DiskError {
-    /// The operation.
     pub op: DiskOperation,
-    /// The file or directory.
     pub path: PathBuf,
-    /// What the system said.
     pub source: Arc<io::Error>,
 }
 
 impl DiskError {
-    /// An error of operation `op` on `path`.
     pub fn new(op: impl Into<DiskOperation>, path: &Path, source: io::Error) -> Self {
         Self { op: op.into(), path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// The kind of the system's error.
     pub fn kind(&self) -> io::ErrorKind {
         self.source.kind()
     }
 
-    /// Whether the file or directory does not exist.
     pub fn is_not_found(&self) -> bool {
         self.kind() == io::ErrorKind::NotFound
     }
@@ -71,32 +64,33 @@ impl DiskError {
         matches!(self.op, DiskOperation::Other("read")) && codes.contains(&self.source.raw_os_error())
     }
 
-    /// Whether it means that the file system is full: a state that passes, not a failure of the disk. A failed sync, of whatever, is always one: who tries
-    /// it again may hear of a success that does not cover what the first one should have.
+    /// Whether the file system is full, which is a transient condition and not a disk failure. A failed sync
+    /// always counts as a failure: a retry may succeed without persisting the data of the first attempt.
     pub fn is_out_of_space(&self) -> bool {
         let is_full = matches!(self.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         is_full && !matches!(self.op, DiskOperation::Sync(_))
     }
 }
 
-/// Why the journal refuses an append, or cannot confirm one.
+/// Why the journal rejected an append or cannot confirm it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JournalError {
-    /// All ring files hold data that is not in synced segments yet. Retriable: the flusher makes room.
+    /// All ring files hold data that is not in synced segments yet. Retriable: the flusher frees space.
     #[error("the journal is full until the flusher catches up")]
     Full,
-    /// Appends are switched off (low space or shutdown). Retriable.
+    /// Appends are disabled because of low disk space or a shutdown. Retriable.
     #[error("the journal is not accepting appends")]
     ReadOnly,
-    /// A write or sync failed. Final for this journal: the broker has to stop, nothing pending may be acknowledged.
+    /// A write or sync failed. This is fatal: the broker must stop, and no pending append may be
+    /// acknowledged.
     #[error("the journal has failed permanently: {0}")]
     Failed(DiskError),
     /// The entry does not fit into a journal file.
     #[error("an entry of {bytes} bytes exceeds the journal's limit of {limit_bytes}")]
     TooLarge {
-        /// Size of the entry with its header.
+        /// The size of the entry's payload.
         bytes: u64,
-        /// The most that one journal file can hold.
+        /// The largest payload that fits in one journal file.
         limit_bytes: u64,
     },
     /// The journal was closed before the commit became durable.
@@ -107,70 +101,61 @@ pub enum JournalError {
 /// Any failure of this crate.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
-    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The journal refused or failed.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// A file holds bytes that were acknowledged and do not verify any more.
+    /// Acknowledged data in a file fails verification.
     #[error("{} is corrupt at byte {position}: {what}", path.display())]
     Corrupt {
-        /// The damaged file.
         path: PathBuf,
-        /// Where in the file.
         position: u64,
-        /// What does not verify.
+        /// The check that failed.
         what: String,
-        /// The partitions known to be hit.
+        /// The partitions known to be affected.
         partitions: Vec<TopicIdPartition>,
     },
     /// The file was written by a newer version.
     #[error("{} has format version {found}, but this broker supports up to {supported}", path.display())]
     UnsupportedFormat {
-        /// The file.
         path: PathBuf,
-        /// Its version.
         found: u32,
-        /// The newest version that we know.
+        /// The newest supported version.
         supported: u32,
     },
-    /// The file system is short of space: data is refused until there is more.
+    /// The file system is low on space. Appends are rejected until space is freed.
     #[error(
         "low disk space: {free_bytes} bytes are free in the data directory, below the minimum of {low_space_bytes}"
     )]
     LowSpace {
-        /// What is free. Bytes.
         free_bytes: u64,
-        /// The watermark. Bytes.
+        /// The minimum free space.
         low_space_bytes: u64,
     },
     /// The number of shards has changed and not all shards have taken over their partitions yet.
     #[error("partitions are being redistributed across a different number of shards")]
     Migrating,
-    /// The store is being closed.
     #[error("the store is closing")]
     Closing,
-    /// The directory of a new partition belongs to another topic that exists.
+    /// The directory of a new partition belongs to another existing topic.
     #[error("{} belongs to topic id {topic_id}, which exists under another name", path.display())]
     ForeignDirectory {
-        /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The topic that owns the directory.
         topic_id: uuid::Uuid,
     },
-    /// A setting cannot work.
     #[error("invalid storage setting: {0}")]
     InvalidConfig(String),
 }
 
 impl StorageError {
-    /// Whether the file system is full: a state that passes.
+    /// Whether the file system is full, which is a transient condition.
     pub fn is_out_of_space(&self) -> bool {
         matches!(self, StorageError::Disk(error) if error.is_out_of_space())
     }
 
-    /// Whether the disk is to blame, and not a limit of the process or of the file system.
+    /// Whether the cause is the disk, rather than an invalid request or a limit of the process or file
+    /// system.
     pub fn is_disk_failure(&self) -> bool {
         let (StorageError::Disk(error) | StorageError::Journal(JournalError::Failed(error))) = self else {
             return false;

@@ -1,46 +1,51 @@
-//! Bugs for the tests of the tests: each takes one rule out of replication, transactions or znodes, and a simulation that does not notice is worth nothing. They stand here because
-//! everybody who has rules to leave out knows this crate.
+//! Planted bugs, which verify that the simulator detects errors. Each one disables one correctness rule, for
+//! example of replication, transactions or znodes. They are defined here because all crates with such rules
+//! depend on this one.
 //!
-//! A bug can be planted only in a build with debug assertions, and no setting of the broker does it. In a release build,
-//! [`Planted::has`] is `false` at compile time.
+//! A bug can be planted only in a build with debug assertions, and no setting of the broker does it. In a
+//! release build, [`Planted::has`] is `false` at compile time.
 
-/// A rule that is left out. Those of replication come first, then those of streams and share groups, transactions, znodes, repair and moves.
+/// A deliberately disabled rule. The variants are grouped by subsystem, and the classification methods depend
+/// on their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlantedBug {
-    /// A follower acknowledges what it has not synced.
+    /// A follower acknowledges records before it has synced them.
     AckBeforeSync,
-    /// The high watermark is taken over the committed in-sync replicas, without those that are only proposed.
+    /// The high watermark is computed over the committed ISR, ignoring proposed members.
     CommitWithoutProposed,
-    /// A new follower truncates to its high watermark (Kafka before KIP-101). For the shell around a replica to carry out: the core cannot.
+    /// A new follower truncates to its high watermark (Kafka before KIP-101). Implemented in the replica's
+    /// shell, because the core cannot do it.
     TruncateToHighWatermark,
-    /// A follower takes batches of a leader that has been replaced.
+    /// A follower accepts batches from a former leader.
     StaleLeaderAccepted,
-    /// The controller takes in-sync replicas that were proposed for an earlier state.
+    /// The controller accepts an ISR change that was proposed for an outdated state.
     AlterWithoutCompareAndSet,
-    /// A replica joins as soon as it has reached the high watermark, which a new leader does not know yet.
+    /// A replica joins the ISR as soon as it reaches the high watermark, which may be outdated on a new
+    /// leader.
     JoinAtHighWatermark,
-    /// Neither leader nor controller looks at a broker's epoch, so that a replica which has lost its disk counts as what it was (KIP-903).
+    /// Neither the leader nor the controller checks broker epochs, so a replica that has lost its disk keeps
+    /// its status (KIP-903).
     IncarnationNotChecked,
     /// The leader counts its own records before they are synced.
     LeaderCountsUnsynced,
-    /// The controller makes any replica leader.
+    /// The controller elects any replica as leader.
     UncleanElection,
-    /// A follower acknowledges its synced end, proved equal to the leader's log or not.
+    /// A follower acknowledges its durable end, even beyond the offset known to match the leader's log.
     AckBeyondMatch,
-    /// A sync of records that have been truncated since counts for those that took their place.
+    /// A sync of records that have since been truncated is credited to the records that replaced them.
     SyncOfTruncatedCounts,
-    /// A refused proposal is forgotten, though a copy of it may still be accepted.
+    /// A rejected proposal is discarded, although a duplicate of it may still be accepted.
     RefusedProposalForgotten,
-    /// A replica that was restarted follows whomever old metadata names, though its log is of a later epoch.
+    /// A restarted replica follows the leader from stale metadata, although its log has a later epoch.
     RestartForgetsEpoch,
-    /// A leader does not know its epoch before something is appended in it, so that consumers at the end of the log take their positions for lost (KIP-320).
-    /// For the shell around a replica to carry out.
+    /// A leader does not report its epoch before the first append in it, so consumers at the log end treat
+    /// their positions as lost (KIP-320). Implemented in the replica's shell.
     QuietEpochUnknown,
-    /// The shell tells a producer that its batch is committed as soon as the leader has appended it.
+    /// The shell acknowledges a batch to the producer as soon as the leader has appended it.
     AnsweredBeforeCommit,
-    /// The shell sends a follower larger frames than that one takes.
+    /// The shell sends frames that exceed the follower's limit.
     FrameTooLarge,
-    /// The shell lets a coordinator serve that has not loaded what its partition holds.
+    /// The shell lets a coordinator serve requests without loading its partition.
     LeadershipNotLoaded,
     /// A streams group grants a task that its previous owner has not revoked yet.
     TaskGrantedBeforeRevoked,
@@ -50,63 +55,63 @@ pub enum PlantedBug {
     ShareAckBeforeDurable,
     /// A stale leader keeps its share partitions, and the coordinator accepts its writes.
     ShareWriterNotFenced,
-    /// A new leader takes records that were locked for finished.
+    /// A new leader treats records that were locked as finished.
     ShareHoleTakenForGap,
     /// An update lacks the earlier ones, which compaction removes.
     ShareUpdateNotCumulative,
     /// A record is archived although its dead letter is not durable.
     ArchivedBeforeDeadLetter,
-    /// Partitions are told how a transaction ends before that is safe.
+    /// Markers are sent before the transaction's outcome is committed.
     MarkerBeforePrepare,
-    /// A transaction counts as complete when the first of its partitions knows.
+    /// A transaction is completed as soon as one of its partitions has the marker.
     CompleteBeforeMarkers,
-    /// A batch is appended although its transaction has ended since the coordinator said yes.
+    /// A batch is appended although its transaction has ended since the coordinator verified it.
     AdmissionNotChecked,
     /// The last stable offset passes a transaction whose marker is not committed.
     UnreplicatedMarkerCounts,
-    /// A truncation that cuts off a marker does not open the transaction again.
+    /// A truncation that removes a marker does not reopen the transaction.
     TruncationForgetsTransactions,
-    /// A checkpoint does not say which transactions are open.
+    /// A checkpoint omits the open transactions.
     CheckpointForgetsTransactions,
-    /// Readers hear of the aborted transactions of one segment only.
+    /// A read returns the aborted transactions of only one segment.
     AbortedSearchEndsEarly,
-    /// Compaction removes a marker while there are records of its transaction.
+    /// Compaction removes a marker while records of its transaction remain.
     MarkerCleanedTooEarly,
-    /// Compaction takes an aborted record for the latest one of its key.
+    /// Compaction treats an aborted record as the latest of its key.
     AbortedKeysCount,
-    /// A partition takes the marker of a coordinator that has been replaced.
+    /// A partition accepts a marker from a fenced coordinator.
     OldCoordinatorObeyed,
-    /// A transaction that takes too long is aborted, and its producer not fenced.
+    /// A timed-out transaction is aborted without fencing its producer.
     TimeoutKeepsEpoch,
-    /// A marker that comes again is refused instead of being confirmed.
+    /// A duplicate marker is rejected instead of acknowledged.
     RepeatedMarkerRefused,
-    /// A new coordinator does not tell the partitions how transactions have ended that its predecessor had decided about.
+    /// A new coordinator does not send the markers of transactions that its predecessor had prepared.
     PreparedNotResumed,
-    /// Offsets of open transactions count already.
+    /// Offsets of open transactions are visible before the commit.
     PendingOffsetsVisible,
-    /// A transaction's offset counts although a later one was committed before the transaction ended.
+    /// A transactional offset commit overrides a later one that was made before the transaction ended.
     OlderOffsetWins,
-    /// A coordinator of groups that loads does not hear how transactions have ended.
+    /// A group coordinator ignores transaction markers while loading.
     LoadSkipsMarkers,
-    /// A marker is confirmed before it is safe.
+    /// A marker is acknowledged before it is committed.
     MarkerNotAwaited,
-    /// A client of ZooKeeper is answered before what it has written or read is safe.
+    /// A ZooKeeper client gets a response before the data that it wrote or read is committed.
     ZnodeAnsweredBeforeCommit,
-    /// Who changes a znode that it watches hears the answer before the event.
+    /// A client that changes a znode that it watches gets the response before the watch event.
     AnswerBeforeEvent,
     /// A new leader does not give sessions their whole timeout.
     SessionsNotRenewed,
-    /// A session is called expired by a leader that may have been replaced.
+    /// A session is reported as expired by a leader that may have been replaced.
     ExpiredWithoutCommit,
-    /// A client that comes back with its watches is not told what has changed meanwhile.
+    /// A client that reconnects and restores its watches gets no events for the changes that it missed.
     WatchesNotCompared,
-    /// A sequential name counts the children that there are, not those that were ever created.
+    /// A sequential name counts the existing children, instead of all that were ever created.
     NameByChildren,
-    /// What comes before the failed operation of a `multi` takes effect.
+    /// The operations before the failed one in a `multi` take effect.
     HalfMulti,
     /// Batches that are read from a segment are not checked against their checksums.
     ChecksumNotVerified,
-    /// A repair leaves a gap where no replica answers, as if compaction had removed the records.
+    /// A repair leaves a gap where no replica responds, as if compaction had removed the records.
     UnavailableTakenForGap,
     /// A replica that has lost the end of its log stays an eligible leader.
     IncompleteStaysEligible,
@@ -122,13 +127,13 @@ pub enum PlantedBug {
     UnstableRecordsUploaded,
     /// A chunk is added to the manifest although its upload has failed.
     AddedBeforeUploaded,
-    /// The catalog takes the changes of a fenced writer.
+    /// The catalog accepts changes from a fenced writer.
     WriterNotChecked,
     /// Local retention deletes records that the manifest lacks.
     EvictedBeforeUpload,
-    /// Consumers are told the local start as the log start offset.
+    /// The local start is reported to consumers as the log start offset.
     EvictionMovesLogStart,
-    /// A replica that starts at the tiered end knows no earlier producers.
+    /// A replica that starts at the tiered end gets no earlier producer state.
     ReplicaNotSeeded,
     /// The leader of a clone, or after an unclean election, does not compare its log with the catalog.
     UncleanLeaderSkipsOpen,
@@ -142,20 +147,19 @@ pub enum PlantedBug {
     DataCutBeforeOffsets,
     /// During the cuts, transaction coordinators hold back their markers but not their responses.
     OnlyCommitsPaused,
-    /// A cluster goes on deleting objects after another was restored from it.
+    /// A cluster continues to delete objects after another was restored from it.
     OldOwnerDeletes,
-    /// A leader takes the offsets between an outdated manifest and its local start for deleted.
+    /// A leader treats the offsets between an outdated manifest and its local start as deleted.
     CatalogGapTakenForDeletion,
     /// A cluster that was started from a copy of the disks does not check the leases in the bucket.
     SnapshotDeletes,
-    /// Local retention deletes a segment without looking at its chunks.
+    /// Local retention deletes a segment without verifying its chunks.
     EvictedUnverified,
     /// The schema registry's log accepts a change that was decided on an outdated state.
     SchemaAppendUnchecked,
 }
 
 impl PlantedBug {
-    /// All of them.
     pub const ALL: [PlantedBug; 72] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::CommitWithoutProposed,
@@ -231,45 +235,40 @@ impl PlantedBug {
         PlantedBug::SchemaAppendUnchecked,
     ];
 
-    /// Whether it is a rule of replication.
     pub fn is_of_replication(self) -> bool {
         self < PlantedBug::TaskGrantedBeforeRevoked
     }
 
-    /// Whether it is a rule of streams groups.
     pub fn is_of_streams(self) -> bool {
         matches!(self, PlantedBug::TaskGrantedBeforeRevoked | PlantedBug::TaskTwiceInProcess)
     }
 
-    /// Whether it is a rule of share groups.
     pub fn is_of_queues(self) -> bool {
         (PlantedBug::ShareAckBeforeDurable..PlantedBug::MarkerBeforePrepare).contains(&self)
     }
 
-    /// Whether it is a rule of znodes.
     pub fn is_of_znodes(self) -> bool {
         (PlantedBug::ZnodeAnsweredBeforeCommit..PlantedBug::ChecksumNotVerified).contains(&self)
     }
 
-    /// Whether it is a rule of repair, of the health check or of moves between directories.
+    /// Whether the bug is in repair, the health check or moves between directories.
     pub fn is_of_repair(self) -> bool {
         (PlantedBug::ChecksumNotVerified..PlantedBug::UnstableRecordsUploaded).contains(&self)
     }
 
-    /// Whether it is a rule of tiered storage.
     pub fn is_of_tiering(self) -> bool {
         (PlantedBug::UnstableRecordsUploaded..PlantedBug::SchemaAppendUnchecked).contains(&self)
     }
 }
 
-/// At most one planted bug; none in a broker.
+/// At most one planted bug. Always empty in a real broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Planted {
     bug: Option<PlantedBug>,
 }
 
 impl Planted {
-    /// With this bug.
+    /// Plants `bug`.
     ///
     /// # Panics
     /// In a build without debug assertions, where the bug would have no effect.
@@ -279,7 +278,7 @@ impl Planted {
         planted
     }
 
-    /// Whether it is this one.
+    /// Whether `bug` is planted.
     #[inline]
     pub fn has(self, bug: PlantedBug) -> bool {
         cfg!(debug_assertions) && self.bug == Some(bug)

@@ -8,10 +8,10 @@ use crate::types::Offset;
 /// Whole batches of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadOutcome {
-    /// The batches, in pieces that may each hold several; exactly the bytes that were appended.
+    /// The batches exactly as they were appended. Each slice may hold several.
     pub slices: Few<Bytes>,
     /// Sum of the slices' lengths.
     pub bytes: usize,
-    /// Where to read on: the offset after the last batch, or the offset asked for if there is none.
+    /// The offset for the next read: the end of the last batch, or the requested offset if there is none.
     pub next_offset: Offset,
 }

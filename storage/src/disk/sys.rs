@@ -1,4 +1,4 @@
-//! System calls for which neither std nor glommio has a safe call that fits.
+//! System calls that have no suitable safe wrapper in std or glommio.
 
 use super::descriptors::open_patiently;
 use std::{
@@ -13,20 +13,20 @@ use std::{
     path::Path,
 };
 
-/// The size of a file system. Bytes.
+/// The size and free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileSystemSpace {
-    /// All of it.
     pub total_bytes: u64,
-    /// What an unprivileged process can still use.
+    /// The space available to an unprivileged process.
     pub available_bytes: u64,
 }
 
-/// The size of the file system of `path`. Asks the kernel, which knows it without the disk.
+/// Returns the size and free space of the file system that contains `path`. Performs no disk I/O.
 pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `path` is a NUL-terminated string and `stat` has room for the structure; both live through the call.
+    // SAFETY: `path` is a NUL-terminated string and `stat` is large enough for the structure; both outlive
+    // the call.
     if unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -38,39 +38,42 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
     })
 }
 
-/// Whether [`sync_file_system`] makes all durable on the file system of `path`, the disk's own cache included. So it does on ext4 and XFS. Others (FUSE, network
-/// file systems) say that they have done so and tell nobody.
+/// Whether [`sync_file_system`] is durable on the file system of `path`, including a flush of the device
+/// cache. True for ext4 and XFS. Others (FUSE, network file systems) report success without forwarding the
+/// sync.
 pub(super) fn syncs_as_a_whole(path: &Path) -> io::Result<bool> {
     const EXT4: u64 = 0xef53;
     const XFS: u64 = 0x5846_5342;
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: `path` is a NUL-terminated string and `stat` has room for the structure; both live through the call.
+    // SAFETY: `path` is a NUL-terminated string and `stat` is large enough for the structure; both outlive
+    // the call.
     if unsafe { libc::statfs(path.as_ptr(), stat.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call succeeded, so it has filled the structure.
     let kind = unsafe { stat.assume_init() }.f_type;
-    // Its type differs between platforms; the numbers have 32 bits.
+    // The type of `f_type` differs between platforms, but the magic numbers have 32 bits.
     Ok(matches!(kind as u64 & 0xffff_ffff, EXT4 | XFS))
 }
 
-/// Makes all durable that has been done to the file system of `dir`.
+/// Makes all changes to the file system of `dir` durable.
 pub(super) fn sync_file_system(dir: &Path) -> io::Result<()> {
-    // A new descriptor: an error is told to those that were open when it came.
+    // Use a new descriptor: an error is reported to the descriptors that were open when it occurred.
     let dir = open_patiently(|| File::open(dir))?;
-    // SAFETY: the descriptor is open through the call; no memory is involved.
+    // SAFETY: the descriptor stays open during the call; no memory is involved.
     if unsafe { libc::syncfs(dir.as_raw_fd()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // Without a journal of its own, ext4 flushes the disk before it waits for the last inodes and directories.
+    // Without a journal, ext4 flushes the device cache before it waits for the last inodes and directories.
     dir.sync_all()
 }
 
-/// The length of an open file, and how many names it has. By descriptor: glommio asks by path, which is wrong once the file was renamed.
+/// Returns the length and link count of an open file. glommio stats by path, which is wrong after a rename.
 pub(super) fn file_status(fd: RawFd) -> io::Result<(u64, u64)> {
     let mut stat = MaybeUninit::<libc::stat>::uninit();
-    // SAFETY: `stat` has room for the structure and lives through the call; a bad descriptor is an error, not undefined.
+    // SAFETY: `stat` is large enough for the structure and outlives the call; a bad descriptor only causes an
+    // error.
     if unsafe { libc::fstat(fd, stat.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -84,7 +87,7 @@ pub(super) fn file_status(fd: RawFd) -> io::Result<(u64, u64)> {
 /// fallocate(2) of the first `len` bytes.
 pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
     let len = libc::off_t::try_from(len).map_err(io::Error::other)?;
-    // SAFETY: the descriptor is open through the call; no memory is involved.
+    // SAFETY: the descriptor stays open during the call; no memory is involved.
     if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, len) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -103,7 +106,7 @@ pub(super) fn extend(fd: RawFd, len: u64) -> io::Result<()> {
 
 /// Starts the writeback of a range. The next sync reports its errors.
 pub(super) fn start_writeback(file: &File, pos: u64, len: usize) {
-    // SAFETY: the descriptor is open through the call; no memory is involved.
+    // SAFETY: the descriptor stays open during the call; no memory is involved.
     unsafe { libc::sync_file_range(file.as_raw_fd(), pos as i64, len as i64, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
@@ -112,9 +115,9 @@ pub(super) fn drop_cache(file: &File) {
     drop_cached_range(file, 0, 0);
 }
 
-/// The same for `len` bytes; 0 means up to the end of the file.
+/// Drops the clean pages of a range from the page cache. A `len` of 0 means up to the end of the file.
 pub(super) fn drop_cached_range(file: &File, pos: u64, len: usize) {
-    // SAFETY: the descriptor is open through the call; no memory is involved.
+    // SAFETY: the descriptor stays open during the call; no memory is involved.
     unsafe {
         libc::posix_fadvise(
             file.as_raw_fd(),
@@ -128,7 +131,7 @@ pub(super) fn drop_cached_range(file: &File, pos: u64, len: usize) {
 /// Fails unless this process may create files in the directory.
 pub fn check_writable(dir: &Path) -> io::Result<()> {
     let dir = CString::new(dir.as_os_str().as_bytes())?;
-    // SAFETY: `dir` is a NUL-terminated string that lives through the call.
+    // SAFETY: `dir` is a NUL-terminated string that outlives the call.
     if unsafe { libc::access(dir.as_ptr(), libc::W_OK | libc::X_OK) } != 0 {
         return Err(io::Error::last_os_error());
     }

@@ -1,8 +1,9 @@
 //! File I/O by blocking system calls on I/O threads, for systems without io_uring or without direct I/O.
 //!
-//! Buffered files are as durable as direct ones, because the same syncs and O_DSYNC writes precede an acknowledgment. Two more steps keep recovery from
-//! trusting data that is only in the page cache: the file system is synced at startup, and a file's cached pages are dropped after a failed write or sync,
-//! which marks them clean.
+//! Buffered files are as durable as direct ones, because the same syncs and O_DSYNC writes precede an
+//! acknowledgment. Two more steps keep recovery from trusting data that is only in the page cache: the file
+//! system is synced at startup, and a file's cached pages are dropped after a failed write or sync, which
+//! marks them clean.
 
 use super::{
     BLOCK, BufferPool, IoBuf, OpenMode, descriptors::open_patiently, io_threads::IoThreads, open::FILE_MODE,
@@ -23,7 +24,8 @@ use std::{
 
 /// The queue depth of one shard, for O_DSYNC writes and for other operations each.
 const THREADS_MAX: usize = 16;
-/// Synced writes of this size leave the page cache at once. The shard has its own cache, and reusing these pages costs far less than touching new ones.
+/// Synced writes of at least this size are evicted from the page cache immediately. The shard has its own
+/// cache, and reusing these pages costs far less than touching new ones.
 const UNCACHED_WRITE_BYTES: usize = 256 << 10;
 const PROBE_FILE: &str = ".probe-direct";
 
@@ -45,7 +47,8 @@ impl FileAccess {
         }
     }
 
-    /// Tests the file system of a locked data directory with a direct write of one block. Other errors, such as a full disk, say nothing about that.
+    /// Probes the file system of a locked data directory with a direct write of one block. Unrelated errors,
+    /// such as a full disk, do not cause a fallback to buffered I/O.
     pub fn supported_in(dir: &Path) -> FileAccess {
         let path = dir.join(PROBE_FILE);
         let block = BufferPool::new(0).alloc(BLOCK);
@@ -62,7 +65,7 @@ impl FileAccess {
 /// The I/O threads of one executor.
 #[derive(Debug)]
 pub(super) struct Threads {
-    /// One thread, so that operations on names and lengths keep their order.
+    /// A single thread, so that namespace operations and truncations stay in order.
     pub ordered: IoThreads,
     /// Producers wait for O_DSYNC writes, so these do not queue behind background I/O.
     commits: IoThreads,
@@ -91,7 +94,7 @@ fn open(path: &Path, mode: OpenMode, access: FileAccess) -> io::Result<File> {
     options.mode(FILE_MODE).custom_flags(dsync | direct).open(path)
 }
 
-/// An open file. Each operation keeps it open until that has ended.
+/// An open file. Each operation keeps it open until the operation completes.
 #[derive(Clone, Debug)]
 pub(super) struct ThreadedFile {
     file: Arc<File>,
@@ -113,7 +116,7 @@ impl ThreadedFile {
             let written =
                 uninterrupted(|| file.write_at(&bytes, pos)).inspect_err(|_| sys::drop_cache(file))?;
             if is_buffered && !is_dsync {
-                // Otherwise the next sync writes everything at once, and stalls the journal.
+                // Otherwise the next sync writes everything in one burst, and stalls the journal.
                 sys::start_writeback(file, pos, written);
             } else if is_buffered && written >= UNCACHED_WRITE_BYTES {
                 sys::drop_cached_range(file, pos, written);

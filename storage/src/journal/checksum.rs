@@ -1,8 +1,9 @@
-//! Checksums of payloads, without reading a large one again.
+//! Payload checksums that avoid a second pass over large batches.
 //!
-//! A record batch carries the CRC-32C of nearly all of itself, and whoever appends it has just checked that (or written it). CRCs are linear,
-//! so the checksum of the whole follows from that of the front and the one inside: a multiplication by x^(8 n) in GF(2)\[x\] modulo the
-//! polynomial shifts a CRC over n bytes that follow (Mark Adler's method of `crc32_combine` in zlib).
+//! A record batch contains a CRC-32C of all but its first bytes, which the caller has just verified or
+//! computed. CRCs are linear, so the checksum of the whole batch follows from that of the prefix and the
+//! stored one: a multiplication by x^(8 n) in GF(2)\[x\] modulo the polynomial shifts a CRC over n subsequent
+//! bytes (Mark Adler's method of `crc32_combine` in zlib).
 
 use super::entry::EntryKind;
 use protocol::records::CRC_START;
@@ -11,28 +12,30 @@ use protocol::records::CRC_START;
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
 
-/// The checksum of a batch stands right before the bytes that it covers.
+/// The position of a batch's checksum, directly before the bytes that it covers.
 const CRC_OFFSET: usize = CRC_START - 4;
 
-/// Element `[i][d]` is x^(8 n) modulo the polynomial for n = d * 256^i, so each byte of a length takes one lookup.
+/// Element `[i][d]` is x^(8 n) modulo the polynomial for n = d * 256^i, so each byte of a length takes one
+/// lookup.
 static SHIFTS: [[u32; 256]; 4] = shifts();
 
 /// Below this, reading the payload again is faster than two multiplications.
 const COMBINE_FROM_BYTES: usize = 2048;
 
-/// The CRC-32C of a payload. A batch's own checksum has to be right.
+/// Returns the CRC-32C of a payload. If the payload is a batch, its stored checksum must be valid.
 pub(super) fn of_payload(kind: EntryKind, payload: &[u8]) -> u32 {
     if kind != EntryKind::Batch || payload.len() < COMBINE_FROM_BYTES {
         return crc32c::crc32c(payload);
     }
     let (front, covered) = payload.split_at(CRC_START);
-    let stored = front[CRC_OFFSET..].try_into().expect("four bytes before what the CRC covers");
+    let stored = front[CRC_OFFSET..].try_into().expect("the CRC has four bytes");
     let whole = combine(crc32c::crc32c(front), u32::from_be_bytes(stored), covered.len() as u32);
     debug_assert_eq!(whole, crc32c::crc32c(payload), "a batch with a wrong checksum is appended");
     whole
 }
 
-/// The checksum of a followed by b, from that of a, that of b, and the length of b.
+/// Returns the checksum of the concatenation of two buffers, given their checksums and the length of the
+/// second.
 fn combine(a: u32, b: u32, b_bytes: u32) -> u32 {
     let digits = b_bytes.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit > 0);
     digits.fold(a, |shifted, (digit, shifts)| multiply(shifted, shifts[usize::from(digit)])) ^ b
@@ -41,7 +44,7 @@ fn combine(a: u32, b: u32, b_bytes: u32) -> u32 {
 /// The product of two polynomials modulo the polynomial.
 const fn multiply(a: u32, mut b: u32) -> u32 {
     let (mut product, mut bit) = (0, u32::BITS);
-    // With masks, because branches on these bits are unpredictable.
+    // Use masks, because branches on these bits are unpredictable.
     while bit > 0 {
         bit -= 1;
         product ^= b & (a >> bit & 1).wrapping_neg();

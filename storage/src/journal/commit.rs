@@ -1,4 +1,4 @@
-//! A commit from its first entry to its last byte: the buffer that appends are copied into.
+//! Open and sealed commits, and the buffers that entries are copied into.
 
 use super::{
     checksum,
@@ -11,13 +11,13 @@ use crate::disk::{CHUNK_BYTES, Disk, IoBuf, Packer, block_align};
 use bytes::Bytes;
 use std::{ops::RangeInclusive, rc::Rc};
 
-/// A commit that takes entries. Its place on disk is settled, so that what was added can always be written.
+/// A commit that accepts entries. Its position on disk is reserved, so an added entry can always be written.
 pub(super) struct OpenCommit<F> {
     pub seq: CommitSeq,
     pub file: Rc<RingFile<F>>,
     pub pos: u64,
     pub durability: Durability,
-    /// The most that it may hold, header included.
+    /// The maximum size in bytes, including the header.
     limit: usize,
     buffer: IoBuf,
     is_in_chunk: bool,
@@ -26,7 +26,7 @@ pub(super) struct OpenCommit<F> {
     entries_checksum: u32,
 }
 
-/// A commit that takes no more entries, and waits for its turn. `buffer` lacks only the commit header.
+/// A commit that accepts no more entries and is queued for writing. `buffer` lacks only the commit header.
 pub(super) struct SealedCommit<F> {
     pub seq: CommitSeq,
     pub file: Rc<RingFile<F>>,
@@ -35,7 +35,7 @@ pub(super) struct SealedCommit<F> {
     pub buffer: IoBuf,
     /// See [`Commit::packed`](super::Commit::packed).
     pub packed: Option<Bytes>,
-    /// In whole blocks.
+    /// The size, rounded up to whole blocks.
     pub bytes: usize,
     entries_bytes: u32,
     entry_count: u32,
@@ -44,20 +44,21 @@ pub(super) struct SealedCommit<F> {
 
 /// A commit that follows one of this size takes its buffer from a chunk.
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
-/// A chunk is used until less than this is left of it.
+/// A chunk is used until fewer bytes than this remain.
 const CHUNK_REST_BYTES_MIN: usize = 256 << 10;
-/// A commit up to this size is cached as a copy without its padding, and its buffer is reused at once. Aligned buffers
-/// of their own would touch several times as many new pages.
+/// A commit up to this size is cached as a copy without its padding, and its buffer is reused immediately.
+/// Separate aligned buffers would touch several times as many new pages.
 const PACKED_COMMIT_BYTES_MAX: usize = 8 << 10;
 const PACK_BYTES: usize = 64 << 10;
-/// A commit buffer has this size before there is any experience.
+/// The size of a commit buffer until there are recent sizes to predict from.
 const FIRST_BUFFER_BYTES: usize = 16 * 1024;
 
-/// Where commits get their buffers. Large ones follow each other in a [chunk](CHUNK_BYTES), so they need no guess at their size.
+/// The allocator of commit buffers. Large commits are laid out consecutively in a [chunk](CHUNK_BYTES), so
+/// they need no size prediction.
 #[derive(Debug)]
 pub(super) struct CommitBuffers {
     uses_chunks: bool,
-    /// What is left of the last chunk.
+    /// The unused part of the last chunk.
     rest: Option<IoBuf>,
     packer: Packer,
     pub sizes: RecentSizes,
@@ -68,7 +69,8 @@ impl CommitBuffers {
         Self { uses_chunks, rest: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
     }
 
-    /// The rest of a chunk, for a commit of at least `bytes`; `None` while commits are small.
+    /// Returns the unused part of a chunk for a commit of at least `bytes`, or `None` while commits are
+    /// small.
     fn take_chunk(&mut self, disk: &impl Disk, bytes: usize) -> Option<IoBuf> {
         let is_large = self.sizes.newest_first.iter().any(|recent| *recent >= LARGE_COMMIT_BYTES);
         (self.uses_chunks && is_large && bytes <= CHUNK_BYTES / 4).then(|| {
@@ -78,7 +80,7 @@ impl CommitBuffers {
     }
 }
 
-/// The sizes of the last commits, in whole blocks: how large the next one's buffer has to be.
+/// The block-aligned sizes of the last commits, used to predict the size of the next buffer.
 #[derive(Debug)]
 pub(super) struct RecentSizes {
     newest_first: [usize; 4],
@@ -96,9 +98,9 @@ impl RecentSizes {
         self.newest_first[0] = bytes;
     }
 
-    /// The larger of those before the last and two before that. The last one says nothing: what comes while a commit is written goes with the next, so
-    /// under load large and small ones take turns.
-    /// To take the largest of the last four, or eight, mostly has more bytes copied.
+    /// Predicts the next size as the larger of the second and fourth most recent ones. The most recent size
+    /// is a poor predictor: entries that arrive during a write go into the next commit, so large and small
+    /// commits alternate under load. Using the maximum of the last four or eight usually copies more bytes.
     pub fn expected(&self) -> usize {
         self.newest_first[1].max(self.newest_first[3])
     }
@@ -137,12 +139,12 @@ impl<F> OpenCommit<F> {
         self.used
     }
 
-    /// Whether an entry of this size with its header still fits.
+    /// Whether an entry of `entry_bytes`, including its header, still fits.
     pub fn has_room(&self, entry_bytes: usize) -> bool {
         self.used + entry_bytes <= self.limit
     }
 
-    /// Copies an entry in. The caller has checked [`OpenCommit::has_room`].
+    /// Copies an entry into the buffer. The caller must have checked [`OpenCommit::has_capacity`].
     pub fn add_entry<D: Disk<File = F>>(
         &mut self,
         disk: &D,
@@ -150,7 +152,7 @@ impl<F> OpenCommit<F> {
         parts: &[&[u8]],
         patch: impl FnOnce(&mut [u8]),
     ) -> Location {
-        assert!(header.base_offset <= header.last_offset, "a start relies on it: {header:?}");
+        assert!(header.base_offset <= header.last_offset, "recovery requires ordered offsets: {header:?}");
         let payload_bytes: usize = parts.iter().map(|part| part.len()).sum();
         let entry_bytes = ENTRY_HEADER_BYTES + payload_bytes;
         assert!(
@@ -178,7 +180,7 @@ impl<F> OpenCommit<F> {
         Location { start: payload_at as u32, len: payload_bytes as u32 }
     }
 
-    /// Moves to a larger buffer if the present one is too small: rare, because it was chosen by [`RecentSizes`].
+    /// Grows the buffer if necessary. This is rare, because [`RecentSizes`] predicted its size.
     fn reserve<D: Disk<File = F>>(&mut self, disk: &D, more: usize) {
         let needed = self.used + more;
         if needed > self.buffer.len() {
@@ -188,7 +190,8 @@ impl<F> OpenCommit<F> {
         }
     }
 
-    /// Takes no more entries. A buffer that is less than half used is exchanged for one that fits: cached batches will pin it.
+    /// Closes the commit to new entries. A buffer that is at most half full is replaced by a smaller one,
+    /// because cached batches will pin it.
     pub fn seal<D: Disk<File = F>>(mut self, disk: &D, buffers: &mut CommitBuffers) -> SealedCommit<F> {
         let bytes = block_align(self.used);
         buffers.sizes.note(bytes);
@@ -220,7 +223,7 @@ impl<F> OpenCommit<F> {
 }
 
 impl<F> SealedCommit<F> {
-    /// Writes the commit header: the last bytes to change.
+    /// Writes the commit header, after which the buffer is final.
     pub fn finish(&mut self, identity: Identity, released: CommitSeq, synced: CommitSeq) {
         let header = CommitHeader {
             identity,
@@ -266,7 +269,7 @@ mod tests {
         assert_eq!(
             sizes.expected(),
             1 << 20,
-            "the turn of the small one, but before that there was a large one"
+            "the fourth most recent commit was large"
         );
         for _ in 0..4 {
             sizes.note(4096);

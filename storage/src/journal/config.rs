@@ -7,7 +7,8 @@ use uuid::Uuid;
 /// When an append counts as durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
-    /// When it is written to the device; the sync follows in the background ([`super::Journal::sync_now`]). A power failure may lose it.
+    /// When it is written to the device; the sync follows in the background ([`super::Journal::sync_now`]). A
+    /// power failure may lose it.
     Write,
     /// When it is synced.
     #[default]
@@ -17,30 +18,33 @@ pub enum Durability {
 /// Settings of one shard's journal.
 #[derive(Clone, Debug)]
 pub struct JournalConfig {
-    /// The identity that a new journal gets. An existing one keeps its own. Has to be unique (random).
+    /// The id for a new journal; an existing journal keeps its id. Must be unique (random).
     pub new_journal_id: Uuid,
-    /// The shard, for whoever looks at the file.
+    /// Stored in the headers for diagnostics only.
     pub shard: u32,
     /// Size of each ring file.
     pub file_bytes: u64,
     /// An entry that exceeds `file_bytes` but fits in this size gets an oversized file.
     pub oversized_file_bytes: u64,
-    /// How many files a new ring starts with.
+    /// The number of files in a new ring.
     pub initial_files: usize,
-    /// How many files the ring may grow to.
+    /// The maximum number of files in the ring.
     pub max_files: usize,
-    /// Commits are closed at this size; one larger entry gets a commit of its own.
+    /// Commits are sealed at this size. A larger entry gets a commit of its own.
     pub max_commit_bytes: usize,
-    /// Whether new files are written with zeros before their first use: see [`Journal::set_zero_fills`](super::Journal::set_zero_fills).
+    /// Whether new files are zero-filled before their first use: see
+    /// [`Journal::set_zero_fills`](super::Journal::set_zero_fills).
     pub zero_fills: bool,
-    /// Whether large commits share [chunks](crate::disk::CHUNK_BYTES) of memory. A slow reader of one then keeps all of its chunk.
+    /// Whether large commits share [chunks](crate::disk::CHUNK_BYTES) of memory. A slow reader of one commit
+    /// then pins the whole chunk.
     pub uses_chunks: bool,
-    /// Whether a commit may begin before the previous one has ended.
+    /// Whether a commit may start while the previous one is in flight.
     pub pipelining: Pipelining,
 }
 
 impl JournalConfig {
-    /// The defaults: two files of 64 MiB that may become 32, commits of up to 1 MiB and a bit, so that a full 1 MiB batch fits.
+    /// The defaults: 2 to 32 files of 64 MiB, and commits of slightly over 1 MiB, so that a full 1 MiB batch
+    /// fits.
     pub fn new(new_journal_id: Uuid, shard: u32) -> Self {
         Self {
             new_journal_id,
@@ -56,7 +60,6 @@ impl JournalConfig {
         }
     }
 
-    /// Refuses what cannot work.
     pub(super) fn validate(&self) -> Result<(), StorageError> {
         let invalid = |what: String| Err(StorageError::InvalidConfig(what));
         if !self.file_bytes.is_multiple_of(BLOCK as u64)

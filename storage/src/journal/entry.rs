@@ -1,4 +1,4 @@
-//! What goes into the journal and what comes back: entries, their places, and the events of their commits.
+//! Journal entries, their locations, and commit events.
 
 use super::{checksum, config::Durability};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 use std::{fmt, ops::Range, path::PathBuf};
 
-/// The number of a commit: 1 for a journal's first, then without holes, also across restarts.
+/// The sequence number of a commit. Starts at 1 and has no gaps, even across restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommitSeq(pub u64);
 
@@ -16,7 +16,6 @@ impl CommitSeq {
     /// Before the first commit.
     pub const NONE: CommitSeq = CommitSeq(0);
 
-    /// The commit that follows.
     pub const fn next(self) -> CommitSeq {
         CommitSeq(self.0 + 1)
     }
@@ -28,7 +27,7 @@ impl fmt::Display for CommitSeq {
     }
 }
 
-/// The number of a life of a ring file: grows each time a file is taken into use again.
+/// The sequence number of a ring file. A file gets a higher one each time it is recycled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileSeq(pub u64);
 
@@ -38,27 +37,27 @@ impl fmt::Display for FileSeq {
     }
 }
 
-/// What an entry says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
     /// A record batch; the payload is the batch as consumers receive it.
     Batch = 1,
-    /// The log was cut to `base_offset` (its new end).
+    /// The log was truncated to `base_offset`, its new end offset.
     Truncate = 2,
     /// The log start offset moved to `base_offset`.
     LogStartOffset = 3,
     /// The high watermark was `base_offset`.
     HighWatermark = 4,
-    /// The partition was deleted: everything before this entry is void.
+    /// The partition was deleted, which invalidates all of its earlier entries.
     PartitionDeleted = 5,
-    /// A record batch that is in its segment, durably, since before this entry's commit was written; the payload is its `batch_summary`.
+    /// A reference to a record batch that was durable in its segment before this commit was written. The
+    /// payload is its `batch_summary`.
     BatchInSegment = 6,
-    /// A record batch as with `Batch`, before which the log has a gap: the leader has it so from compaction.
+    /// Like `Batch`, but preceded by a gap in the offsets, which compaction created on the leader.
     BatchAfterGap = 7,
 }
 
-/// What the journal keeps of a batch that is in its segment: length and CRC-32C of all of it, both little-endian.
+/// The payload of a `BatchInSegment` entry: the length and CRC-32C of the whole batch, both little-endian.
 pub(crate) fn batch_summary(batch: &[u8]) -> [u8; 8] {
     let mut summary = [0; 8];
     summary[..4].copy_from_slice(&(batch.len() as u32).to_le_bytes());
@@ -67,12 +66,11 @@ pub(crate) fn batch_summary(batch: &[u8]) -> [u8; 8] {
 }
 
 impl EntryKind {
-    /// Whether the entry holds or names a record batch.
+    /// Whether the entry contains or references a record batch.
     pub(crate) fn is_batch(self) -> bool {
         matches!(self, Self::Batch | Self::BatchAfterGap | Self::BatchInSegment)
     }
 
-    /// The kind with this number, if there is one.
     pub fn from_u8(kind: u8) -> Option<Self> {
         [
             Self::Batch,
@@ -91,19 +89,17 @@ impl EntryKind {
 /// An entry without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHeader {
-    /// What the entry says.
     pub kind: EntryKind,
-    /// Whom it is about.
     pub partition: TopicIdPartition,
-    /// A batch's first offset; of the other kinds, the offset that they are about.
+    /// The first offset of a batch, or the offset that another kind of entry records.
     pub base_offset: Offset,
     /// A batch's last offset; equal to `base_offset` in the other kinds.
     pub last_offset: Offset,
-    /// The leader epoch in which it was written.
+    /// The leader epoch in which the entry was written.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Where an entry's payload lies in its commit's buffer.
+/// The location of an entry's payload in the commit buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     /// The first byte, from the start of the commit.
@@ -113,96 +109,93 @@ pub struct Location {
 }
 
 impl Location {
-    /// The bytes of the commit's buffer that hold the payload: for [`FrozenBuf::slice`].
+    /// The byte range of the payload in the commit buffer, for [`FrozenBuf::slice`].
     pub fn range(self) -> Range<usize> {
         self.start as usize..self.start as usize + self.len as usize
     }
 }
 
-/// Where an entry has gone: it will be durable when `commit` is.
+/// The commit and location of a new entry. The entry is durable once `commit` is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the commit must be waited for before anything is acknowledged"]
 pub struct AddedEntry {
     /// The commit that carries the entry.
     pub commit: CommitSeq,
-    /// The payload's place in the commit's buffer.
+    /// The location of the payload in the commit buffer.
     pub location: Location,
 }
 
 /// A commit whose content is final.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Its number.
     pub seq: CommitSeq,
-    /// The file that it goes to.
+    /// The file that the commit is written to.
     pub file_seq: FileSeq,
-    /// Where it begins in that file.
+    /// The byte position in that file.
     pub position: u32,
-    /// Its bytes; `location.range()` of an entry's [`Location`] is the payload. Padding and pool rounding may follow them.
+    /// The encoded commit, possibly followed by padding and unused capacity. An entry's [`Location`] indexes
+    /// into it.
     pub buffer: FrozenBuf,
     /// For a small commit, a copy to keep instead of `buffer`, with the entries at the same positions.
     pub packed: Option<bytes::Bytes>,
-    /// How much of the buffer is used, in whole blocks.
+    /// The used part of the buffer, rounded up to whole blocks.
     pub bytes: usize,
-    /// When its write began, by [`Disk::elapsed`](crate::disk::Disk::elapsed).
+    /// The start time of the write, according to [`Disk::elapsed`](crate::disk::Disk::elapsed).
     pub started: std::time::Duration,
-    /// What [`JournalEvent::Done`] will mean for it.
+    /// The durability that [`JournalEvent::Done`] guarantees for this commit.
     pub durability: Durability,
 }
 
-/// What the journal tells its observer, in commit order: `Started` and then `Done` for each commit, or `Failed` once and then nothing.
-/// A commit may start before the previous one is done.
+/// A notification to the journal's observer. Each commit produces `Started` and then `Done`, in commit order,
+/// and may start before the previous one is done. `Failed` is sent once and is final.
 #[derive(Clone, Debug)]
 pub enum JournalEvent {
     /// The commit is being written: its buffer is final and may be sliced. Nothing in it is durable yet.
     Started(Commit),
-    /// The commit is as durable as its entries asked for, and so is everything before it. Waiters of [`super::Journal::durable`]
-    /// are woken after the observer returns.
+    /// The commit and all earlier ones have reached their requested durability. Waiters of
+    /// [`super::Journal::durable`] are woken after the observer returns.
     Done(Commit),
-    /// A file has become ready to be written: who was refused for want of one may try again. Comes at any time.
+    /// A file is ready, so appends that were rejected with `Full` can be retried. May be sent at any time.
     FileReady,
-    /// A write or sync failed; nothing that is not `Done` will ever be.
+    /// A write or sync failed. No further commit will complete.
     Failed(DiskError),
 }
 
-/// A journal file that takes no more commits.
+/// A journal file that accepts no more commits.
 #[derive(Clone, Debug)]
 pub struct FullFile {
-    /// Its life.
     pub seq: FileSeq,
-    /// Its name until it is released.
+    /// Valid until the file is released.
     pub path: PathBuf,
-    /// Its size.
     pub bytes: u64,
-    /// Its last commit.
     pub last: CommitSeq,
 }
 
-/// How full the ring is.
+/// The space usage of the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pressure {
-    /// Files that hold commits that were not released, with the one being written.
+    /// Files with unreleased commits, including the current file.
     pub used_files: usize,
-    /// Files ready to be written, or soon (being recycled or created).
+    /// Files that are ready, or are being recycled or created.
     pub free_files: usize,
-    /// What the current file and those that are ready can still take without waiting for another one.
+    /// The free space in the current file and the ready files.
     pub ready_bytes: u64,
-    /// How many files there may be.
     pub max_files: usize,
     /// Bytes of commits in the used files.
     pub used_bytes: u64,
-    /// What all files up to `max_files` can hold.
+    /// The capacity of a ring with `max_files` files.
     pub capacity_bytes: u64,
-    /// Bytes that wait to be written: the open commit and those queued behind the one in flight.
+    /// Bytes waiting to be written: the open commit and the sealed ones that are not yet in flight.
     pub waiting_bytes: u64,
-    /// The oldest commit that was not released. The flusher frees a file by releasing through [`Pressure::oldest_file_last`].
+    /// The oldest commit that was not released. The flusher frees a file by releasing through
+    /// [`Pressure::oldest_file_last`].
     pub oldest_unreleased: CommitSeq,
-    /// The last commit of the oldest used file, if that file is complete.
+    /// The last commit of the oldest used file, if that file is full.
     pub oldest_file_last: Option<CommitSeq>,
 }
 
 impl Pressure {
-    /// Used part of the present ring, 0 to 1: 1 means that the next file is not there yet.
+    /// The fraction of the existing files that are in use, from 0 to 1. At 1, there is no next file yet.
     pub fn fullness(&self) -> f64 {
         self.used_files as f64 / (self.used_files + self.free_files).max(1) as f64
     }

@@ -1,8 +1,9 @@
-//! The journal's bytes on disk. All integers are little-endian; all checksums CRC-32C.
+//! The on-disk format of the journal. All integers are little-endian, and all checksums are CRC-32C.
 //!
-//! A journal is a directory of files `<file sequence, 20 digits>.journal`, all of one size. `*.journal.new` is a file under construction
-//! and holds nothing. A file is block 0 with the *file header*, then *commits* one after the other, each starting on a block boundary
-//! (4096 bytes), then what was there before: zeros, or commits of the file's previous lives, which their file sequence gives away.
+//! A journal is a directory of files named `<file sequence, 20 digits>.journal`, all of one size except for
+//! oversized ones. `*.journal.new` is a file that is being created and holds no data. Block 0 of a file is
+//! the *file header*. Consecutive *commits* follow, each starting on a block boundary (4096 bytes). The rest
+//! of the file is zeros, or stale commits from before it was recycled, which have an older file sequence.
 //!
 //! ```text
 //! file header (block 0; the rest of the block is zero)
@@ -10,9 +11,9 @@
 //!   8   2  format version (2; 1 is read too)
 //!  10   2  zero
 //!  12   4  shard
-//!  16  16  journal id: random, one per journal; a commit or file with another id is not ours
-//!  32   8  file sequence: of this life of the file; the name is only a hint
-//!  40   8  generation: grows by one each time the journal is opened
+//!  16  16  journal id: random, one per journal; identifies foreign commits and files
+//!  32   8  file sequence: changes when the file is recycled; the file name is only a hint
+//!  40   8  generation: incremented each time the journal is opened
 //!  48   8  first commit of the generation
 //!  56   8  released: all commits up to this one are in synced segments (when the header was written)
 //!  64   8  file size in bytes
@@ -28,9 +29,9 @@
 //!  32   8  file sequence: must be that of the file
 //!  40   8  commit sequence
 //!  48   8  generation
-//!  56   8  first commit of the generation: commits from here on that were written by an older generation are void
+//!  56   8  first commit of the generation: from here on, commits of older generations are stale
 //!  64   8  released: all commits up to this one are in synced segments
-//!  72   8  synced: all commits up to this one were synced when this one was closed
+//!  72   8  synced: all commits up to this one were synced when the header was written
 //!  80   4  length of the entries, with their headers; the commit's size is 96 + this, rounded up to blocks with zeros
 //!  84   4  number of entries
 //!  88   4  checksum of all entry headers, one after the other (each of which holds the checksum of its payload)
@@ -53,10 +54,11 @@
 //!  56      payload
 //! ```
 //!
-//! The checksums form a tree: the commit header covers the entry headers, they cover their payloads. So a commit verifies as a whole,
-//! pieces of an older commit at the same place cannot complete it, and where it does not verify the entries that were hit can be told.
+//! The checksums form a tree: the commit header covers the entry headers, and each of those covers its
+//! payload. A commit therefore verifies as a whole, fragments of an older commit at the same position cannot
+//! complete it, and the damaged entries of a corrupt commit can be identified.
 //!
-//! Which commits count: see [`super::scan`].
+//! [`super::scan`] describes which commits are valid.
 
 use super::entry::{CommitSeq, EntryHeader, EntryKind, FileSeq};
 use crate::{
@@ -70,7 +72,7 @@ use zerocopy::{
 };
 
 pub(super) const FORMAT_VERSION: u16 = 2;
-/// The oldest version that is read. It knows no batches in segments, and is the same otherwise.
+/// The oldest supported version. It differs only in that it lacks entry kinds 6 and 7.
 const OLDEST_VERSION: u16 = 1;
 /// The file header takes a whole block.
 pub(crate) const FILE_HEADER_BYTES: usize = BLOCK;
@@ -133,7 +135,7 @@ struct RawEntryHeader {
     checksum: U32,
 }
 
-/// Which journal, and which opening of it.
+/// Identifies a journal and one generation of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub journal_id: Uuid,
@@ -163,11 +165,11 @@ pub(super) struct CommitHeader {
     pub entries_checksum: u32,
 }
 
-/// What a header-sized piece of a file turned out to be.
+/// The result of parsing a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Parsed<T> {
     Valid(T),
-    /// Intact, but of a format that only a newer program knows.
+    /// Intact, but in a newer format version.
     Newer(u32),
     Invalid,
 }
@@ -276,7 +278,7 @@ impl CommitHeader {
     }
 }
 
-/// Writes an entry's header and answers with it, for the commit's checksum of headers.
+/// Encodes an entry header into `target`.
 pub(super) fn encode_entry_header(
     target: &mut [u8],
     seq: CommitSeq,
@@ -305,20 +307,21 @@ fn entry_checksum(seq: CommitSeq, raw: &RawEntryHeader) -> u32 {
     crc32c::crc32c_append(seed, &raw.as_bytes()[..ENTRY_HEADER_BYTES - 4])
 }
 
-/// One entry as it lies in a commit.
+/// An entry parsed from a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EntryView {
-    /// The header, or nothing if its kind is unknown.
+    /// `None` if the entry's kind is unknown.
     pub header: Option<EntryHeader>,
     pub partition: TopicIdPartition,
-    /// Where the payload is in the commit.
+    /// The position of the payload in the commit.
     pub payload_start: usize,
     pub payload_bytes: usize,
-    /// Whether the payload is what it was.
+    /// Whether the payload matches its checksum.
     pub is_intact: bool,
 }
 
-/// The entries at the start of `commit` (which starts with its header) as far as their headers verify, and the checksum over these.
+/// Parses the entries of `commit`, which includes the commit header, up to the first invalid entry header.
+/// Also returns the checksum of the parsed headers.
 pub(super) fn walk_entries(commit: &[u8], header: &CommitHeader) -> (Vec<EntryView>, u32) {
     let end = commit.len().min(COMMIT_HEADER_BYTES + header.entries_bytes as usize);
     let mut at = COMMIT_HEADER_BYTES;
@@ -354,7 +357,7 @@ pub(super) fn walk_entries(commit: &[u8], header: &CommitHeader) -> (Vec<EntryVi
     (entries, checksum)
 }
 
-/// Whether all of a commit is as it was written: `entries` and `checksum` are the outcome of [`walk_entries`].
+/// Whether the whole commit verifies. `entries` and `checksum` are the result of [`parse_entries`].
 pub(super) fn is_whole(header: &CommitHeader, entries: &[EntryView], checksum: u32) -> bool {
     let used: usize = entries.iter().map(|entry| ENTRY_HEADER_BYTES + entry.payload_bytes).sum();
     entries.len() == header.entry_count as usize

@@ -1,4 +1,4 @@
-//! The journal as its users see it: add entries, wait, release.
+//! The journal's public interface: adding entries, waiting for durability and releasing commits.
 
 use super::{
     commit::{CommitBuffers, OpenCommit, SealedCommit},
@@ -22,7 +22,7 @@ use std::{
     rc::Rc,
 };
 
-/// One shard's journal. Cheap to clone; all clones are the same journal.
+/// A handle to one shard's journal. Cheap to clone.
 pub struct Journal<D: Disk> {
     pub(super) inner: Rc<Inner<D>>,
 }
@@ -51,17 +51,17 @@ pub(super) struct State<F> {
     pub ring: Ring<F>,
     pub open: Option<OpenCommit<F>>,
     pub sealed: VecDeque<SealedCommit<F>>,
-    /// Commits that must not be written yet, and for how many reasons.
+    /// Commits that must not be written yet, with their hold counts.
     pub held: BTreeMap<CommitSeq, u32>,
     pub next_seq: CommitSeq,
-    /// Everything up to here was written, synced or not.
+    /// The last commit that was written, synced or not.
     pub written: CommitSeq,
-    /// Everything up to here was synced.
+    /// All commits up to this one are synced.
     pub synced: CommitSeq,
-    /// Files with writes that were not synced, each with the last commit that was written so.
+    /// Files with unsynced writes, each with its last unsynced commit.
     pub unsynced: Vec<UnsyncedFile<F>>,
     pub released: CommitSeq,
-    /// The newest commit on disk says that everything up to here was released.
+    /// The value of `released` in the newest commit header.
     pub recorded_released: CommitSeq,
     pub is_read_only: bool,
     pub is_closing: bool,
@@ -78,10 +78,10 @@ pub(super) struct UnsyncedFile<F> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// Opens the journal in `dir`, or makes a new one there. The [`Scan`] has to be read to its end and applied before any entry is added;
-    /// nothing on disk changes by reading it, and the files that it covers stay until they are released.
+    /// Opens or creates the journal in `dir`. The caller must replay the whole [`Scan`] before adding
+    /// entries. Reading it changes nothing on disk, and its files are kept until they are released.
     ///
-    /// Damage is not an error here: [`Scan::damage`] tells.
+    /// Damage is not an error here; [`Scan::damage`] reports it.
     pub async fn open(disk: D, dir: &Path, config: JournalConfig) -> Result<(Self, Scan<D>), StorageError> {
         config.validate()?;
         disk.create_dir_all(dir).await?;
@@ -98,12 +98,12 @@ impl<D: Disk> Journal<D> {
         for file in scan.files() {
             let opened = maintain::open_ring_file(&disk, file.seq, file.path.clone(), file.bytes).await?;
             if file.last == CommitSeq::NONE && !file.is_damaged {
-                // It was ready when the broker was killed. Kept until the files before it are released, it would be missed now, and the
-                // ring would grow with every crash.
+                // The file was unused when the broker stopped. Recycle it now: if it waited for the release
+                // of the earlier files, the ring would grow with every crash.
                 empty.push(RetiredFile::new(Rc::new(opened), false));
                 continue;
             }
-            // A leftover of a write that nobody has synced is never taken for a place: entries go to other files.
+            // The file may contain remnants of an unsynced write, so new entries always go to other files.
             used.push(UsedFile {
                 file: Rc::new(opened),
                 tail: file.end,
@@ -115,8 +115,8 @@ impl<D: Disk> Journal<D> {
             .iter()
             .map(|used| UnsyncedFile { seq: used.file.seq, file: used.file.plain.clone(), last })
             .collect();
-        // What the scan has read may never have been synced ("write" durability, or the last moments before the crash): before anything is
-        // built on it, it is.
+        // The scanned commits may be unsynced (`Durability::Write`, or written just before the crash). Sync
+        // them before anything depends on them.
         for file in unsynced.drain(..) {
             file.file.sync_data().await?;
         }
@@ -153,16 +153,18 @@ impl<D: Disk> Journal<D> {
         Ok((Self { inner }, scan))
     }
 
-    /// Who hears of every commit; called from [`Journal::run`], may call the journal. Replaces an earlier observer.
+    /// Sets or replaces the callback for journal events. It is called from [`Journal::run`] and may call the
+    /// journal.
     pub fn set_observer(&self, observer: impl FnMut(JournalEvent) + 'static) {
         *self.inner.observer.borrow_mut() = Some(Box::new(observer));
     }
 
-    /// Copies an entry, whose payload is the concatenation of `parts`, into the commit that is gathering, and has that written as soon as the
-    /// one before it is done. `patch` may edit the copy in place; it must not call the journal. The patched payload of a batch has to have the right
-    /// checksum of its own: the journal's is derived from it, and a wrong one is taken for damage at the next start.
+    /// Copies an entry, whose payload is the concatenation of `parts`, into the open commit, which is written
+    /// as soon as the previous one is done. `patch` may edit the copy in place, and must not call the
+    /// journal. After patching, a batch must have a valid CRC: the journal derives its checksum from it, so
+    /// recovery would treat a wrong one as damage.
     ///
-    /// Nothing is durable yet: wait for [`Journal::durable`] of the commit, or for the observer's [`JournalEvent::Done`].
+    /// The entry is not durable yet: wait for [`Journal::durable`] or for [`JournalEvent::Done`].
     pub fn add_entry(
         &self,
         header: &EntryHeader,
@@ -202,7 +204,8 @@ impl<D: Disk> Journal<D> {
         Ok(AddedEntry { commit, location })
     }
 
-    /// The largest payload of an entry. Above [`Journal::payload_bytes_max`], the journal is full for it until an oversized file is ready.
+    /// The largest payload of an entry. Above [`Journal::payload_bytes_max`], an entry is rejected with
+    /// `Full` until an oversized file is ready.
     pub fn oversized_payload_bytes_max(&self) -> u64 {
         max_payload_bytes(self.inner.config.file_bytes.max(self.inner.config.oversized_file_bytes))
     }
@@ -212,18 +215,18 @@ impl<D: Disk> Journal<D> {
         max_payload_bytes(self.inner.config.file_bytes)
     }
 
-    /// Keeps a commit that was not written yet from being written until [`Journal::let_go`] was called as often. To be called right after [`Journal::add_entry`], if the
-    /// entry must not be on disk before something else is.
+    /// Delays the write of a commit until a matching call of [`Journal::release_hold`]. Call this directly
+    /// after [`Journal::add_entry`] if the entry must not reach the disk before another write.
     pub fn hold(&self, commit: CommitSeq) {
         let state = &mut *self.inner.state.borrow_mut();
         assert!(commit > state.written, "commit {commit} is held, but may be written already");
         *state.held.entry(commit).or_default() += 1;
     }
 
-    /// One reason for holding the commit is gone.
+    /// Undoes one call of `hold`.
     pub fn let_go(&self, commit: CommitSeq) {
         let state = &mut *self.inner.state.borrow_mut();
-        let reasons = state.held.get_mut(&commit).expect("a commit is let go as often as it is held");
+        let reasons = state.held.get_mut(&commit).expect("the commit is held");
         *reasons -= 1;
         if *reasons == 0 {
             state.held.remove(&commit);
@@ -231,7 +234,8 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Something that a held commit waits for has failed: ends the journal, so that nobody waits for the commit any longer.
+    /// Stops the journal after the failure of a write that a held commit depends on, so that the commit's
+    /// waiters get an error.
     pub(crate) fn abandon(&self, error: &StorageError) {
         match error {
             StorageError::Disk(error) => drop(self.inner.fail(error.clone())),
@@ -239,7 +243,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Lets no further entry into `commit` and those before it.
+    /// Closes `commit` and all earlier commits to new entries.
     pub fn seal_through(&self, commit: CommitSeq) {
         let state = &mut *self.inner.state.borrow_mut();
         if state.open.as_ref().is_some_and(|open| open.seq <= commit) {
@@ -247,17 +251,18 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Waits until `commit` is as durable as its entries asked for (and with it all before it). There may be any number of waiters.
+    /// Waits until `commit` and all earlier commits have reached their requested durability. The number of
+    /// waiters is unlimited.
     pub fn durable(&self, commit: CommitSeq) -> Durable {
         self.inner.progress.wait_for(commit)
     }
 
-    /// The newest commit that is as durable as its entries asked for.
+    /// The newest commit that has reached its requested durability.
     pub fn durable_end(&self) -> CommitSeq {
         self.inner.progress.durable()
     }
 
-    /// The newest commit that is synced, whatever its entries asked for.
+    /// The newest synced commit, regardless of its requested durability.
     pub fn synced_end(&self) -> CommitSeq {
         self.inner.state.borrow().synced
     }
@@ -272,8 +277,8 @@ impl<D: Disk> Journal<D> {
         self.inner.state.borrow().written_bytes
     }
 
-    /// Syncs what [`Durability::Write`] commits have written so far. For a shell with such topics to call every `flush.ms`; does nothing if there
-    /// is nothing to sync.
+    /// Syncs the [`Durability::Write`] commits written so far, if any. The shard calls this every `flush.ms`
+    /// if it has such topics.
     pub async fn sync_now(&self) -> Result<(), JournalError> {
         writer::sync_written(&self.inner).await.map_err(|error| self.inner.fail(error))?;
         // The kernel may have reported the error to a concurrent sync instead.
@@ -283,7 +288,8 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Everything up to `up_to` is in synced segments, so the journal need not keep it. Files that are released as a whole are recycled.
+    /// Releases the commits through `up_to`, whose data must be in synced segments. Fully released files are
+    /// recycled.
     ///
     /// # Panics
     /// If `up_to` is not durable yet.
@@ -297,14 +303,14 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Tries again what found no space, if anything did: for a shell to call every second or so.
+    /// Retries file maintenance that failed for lack of space. The shard calls this about once per second.
     pub fn retry_upkeep(&self) {
         if self.inner.state.borrow_mut().ring.retry() {
             self.inner.maintainer_signal.set();
         }
     }
 
-    /// How full the ring is.
+    /// Returns the space usage of the ring.
     pub fn pressure(&self) -> Pressure {
         let state = self.inner.state.borrow();
         let open = state.open.as_ref().map_or(0, OpenCommit::used);
@@ -318,25 +324,26 @@ impl<D: Disk> Journal<D> {
         state.ring.oldest_full_file(state.released)
     }
 
-    /// Zeros spare each commit to a new file a commit of the file system's metadata, but double what is written to a file that is used only once.
+    /// Zero-filling saves a file system metadata commit on each write to a new file, but doubles the bytes
+    /// written to a file that is used only once.
     pub fn set_zero_fills(&self, zero_fills: bool) {
         self.inner.state.borrow_mut().zero_fills = zero_fills;
     }
 
-    /// Refuses entries from now on, or accepts them again: for low space.
+    /// Rejects new entries while set. Intended for low disk space.
     pub fn set_read_only(&self, is_read_only: bool) {
         self.inner.state.borrow_mut().is_read_only = is_read_only;
     }
 
-    /// Writes what was added, keeps the ring in shape, and calls the observer, until [`Journal::shutdown`] (`Ok`) or a disk error (`Err`: the
-    /// broker has to stop). To be spawned once.
+    /// Writes commits, maintains the ring and calls the observer. Returns `Ok` after [`Journal::shutdown`],
+    /// or a disk error, after which the broker must stop. Must be spawned exactly once.
     pub async fn run(&self) -> Result<(), StorageError> {
         let inner = &self.inner;
         futures::future::try_join(writer::write_loop(inner), writer::maintain_loop(inner)).await.map(|_| ())
     }
 
-    /// Takes no more entries, waits until all is written and synced, notes on disk what was released, and ends [`Journal::run`], which has to be
-    /// running.
+    /// Rejects new entries, syncs all commits, persists the release point and stops [`Journal::run`], which
+    /// must be running.
     pub async fn shutdown(&self) -> Result<(), JournalError> {
         self.inner.state.borrow_mut().is_closing = true;
         self.sync_release().await?;
@@ -344,14 +351,14 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Waits until all is written and synced, and notes on disk what was released.
+    /// Syncs all commits and persists the release point.
     pub(crate) async fn sync_release(&self) -> Result<(), JournalError> {
         let inner = &self.inner;
         let last = {
             let state = &mut *inner.state.borrow_mut();
             let is_news = state.released > state.recorded_released && state.sealed.is_empty();
             if is_news && state.open.is_none() && inner.open_commit(state, 0) {
-                // A commit without entries: its header says how far the next start need not read.
+                // The header of this empty commit records which commits recovery can skip.
                 inner.writer_signal.set();
             }
             CommitSeq(state.next_seq.0 - 1)
@@ -362,7 +369,8 @@ impl<D: Disk> Journal<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Starts the next commit, for at least one entry of `entry_bytes` (with its header). False if the ring has no place for it.
+    /// Opens the next commit, with space for at least one entry of `entry_bytes` including its header.
+    /// Returns false if the ring is full.
     fn open_commit(&self, state: &mut State<D::File>, entry_bytes: usize) -> bool {
         let at_least = COMMIT_HEADER_BYTES + entry_bytes;
         let Some((file, pos, room)) = state.ring.place(at_least) else { return false };
@@ -387,7 +395,7 @@ impl<D: Disk> Inner<D> {
         state.sealed.push_back(sealed);
     }
 
-    /// Tells the observer. No borrow of the state may be held: it may call the journal.
+    /// Calls the observer. The state must not be borrowed, because the observer may call the journal.
     pub fn notify(&self, event: JournalEvent) {
         let observer = self.observer.borrow_mut().take();
         if let Some(mut observer) = observer {
@@ -396,7 +404,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Ends the journal for good.
+    /// Stops the journal permanently.
     pub fn fail(&self, error: DiskError) -> JournalError {
         if self.progress.ended().is_none() {
             tracing::error!(%error, dir = %self.dir.display(), "journal failed; pending writes will not be acknowledged");

@@ -1,4 +1,4 @@
-//! Upkeep of the ring's files: creating, recycling and opening them. Runs beside the writer and never in its way.
+//! Creates, recycles and opens ring files. This runs concurrently with the writer and never blocks it.
 
 use super::{
     config::JournalConfig,
@@ -14,9 +14,9 @@ use std::{
 };
 
 pub(crate) const FILE_SUFFIX: &str = ".journal";
-/// A file under construction; holds nothing.
+/// The suffix of a file that is being created and holds no data.
 pub(super) const NEW_SUFFIX: &str = ".journal.new";
-/// A file that was found damaged, set aside when its commits were released.
+/// The suffix of a damaged file, which is quarantined once its commits are released.
 pub(super) const DAMAGED_SUFFIX: &str = ".journal.damaged";
 /// Bytes zeroed between two checks of whether the ring needs the file.
 const ZERO_STEP_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub(super) fn file_path(dir: &Path, seq: FileSeq) -> PathBuf {
     dir.join(format!("{:020}{FILE_SUFFIX}", seq.0))
 }
 
-/// Opens a ring file for both kinds of writing.
+/// Opens a ring file twice: with and without O_DSYNC.
 pub(super) async fn open_ring_file<D: Disk>(
     disk: &D,
     seq: FileSeq,
@@ -37,9 +37,9 @@ pub(super) async fn open_ring_file<D: Disk>(
     Ok(RingFile { seq, path, bytes, write_through, plain })
 }
 
-/// Makes a new file: zeros all over, header, sync, and only then its name. The zeros are there because a write that
-/// extends a file, or fills a hole, makes each sync commit the file system's own journal, too. That costs less than
-/// waiting for the zeros, so they end where the ring is about to need the file.
+/// Creates a file: zero-fills it, writes the header, syncs, and only then renames it. Without zero-filling,
+/// writes would extend the file or fill holes, so each sync would also commit the file system's journal. That
+/// is still cheaper than stalling appends, so zero-filling stops when the ring is about to need the file.
 pub(super) async fn create<D: Disk>(
     inner: &Inner<D>,
     config: &JournalConfig,
@@ -69,7 +69,7 @@ pub(super) async fn create<D: Disk>(
     .await;
     if let Err(error) = outcome {
         if error.is_out_of_space() {
-            // Gives back what was reserved. If that fails too the next start does it.
+            // Free the preallocated space. If this fails too, the next startup removes the file.
             let _ = disk.remove(&new_path).await;
         }
         return Err(error);
@@ -77,13 +77,15 @@ pub(super) async fn create<D: Disk>(
     open_ring_file(disk, seq, path, config.file_bytes).await
 }
 
-/// Gives a retired file its next life: new name, then the new header, both durable before the first commit goes in. A crash in between
-/// leaves a file whose header says less than its name, or does not verify: its old commits are then found and known to be released.
+/// Prepares a retired file for reuse: renames it and then rewrites its header, both durably before the first
+/// commit. A crash in between leaves an outdated or invalid header. Recovery then finds the old commits,
+/// which are known to be released.
 ///
-/// A file that cannot be used again (found damaged, of another size, or held by a backup through a hard link) is replaced by a new one, and only then set aside or removed: the new
-/// one's header says that the old one's commits are released, so that nobody misses them.
+/// A file that cannot be reused (damaged, of another size, or hard-linked by a backup) is quarantined or
+/// removed only after a replacement exists. The replacement's header marks the old commits as released, so
+/// recovery does not report them as missing.
 ///
-/// If this fails for want of space, `retired` says what has been done, and can be recycled again.
+/// After an out-of-space error, `retired` records the progress and can be recycled again.
 pub(super) async fn recycle<D: Disk>(
     inner: &Inner<D>,
     config: &JournalConfig,

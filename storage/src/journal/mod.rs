@@ -1,24 +1,27 @@
-//! One shard's journal: a ring of preallocated files in which one write makes the appends of all partitions durable.
+//! One shard's journal: a ring of preallocated files in which one write makes the appends of all partitions
+//! durable.
 //!
-//! [`Journal::add_entry`] copies an entry into the commit that is gathering. [`Journal::run`] usually writes one commit at a time: the first entry goes out
-//! at once, and what arrives meanwhile gathers in the next commit (group commit without a timer). A commit that is written is confirmed, in
-//! order, to the observer and to whoever waits for [`Journal::durable`]. When the partition logs have brought all data of the oldest file into
-//! synced segments they [`Journal::release`] it, and the file is recycled.
+//! [`Journal::add_entry`] copies an entry into the open commit. [`Journal::run`] usually writes one commit at
+//! a time: the first entry is written immediately, and entries that arrive meanwhile accumulate in the next
+//! commit (group commit without a timer). Commits are confirmed in order, to the observer and to the waiters
+//! of [`Journal::durable`]. Once all data of the oldest file is in synced segments, the flusher calls
+//! [`Journal::release`] and the file is recycled.
 //!
-//! What is promised: an entry whose commit is confirmed with [`Durability::Sync`] is there after any crash, byte for byte and in order,
-//! and nothing is there that was not added; [`Scan`] gives the entries back, and tells if acknowledged ones are damaged. A disk error in a
-//! write or sync ends the journal for good: nothing is tried a second time.
+//! Guarantees: an entry whose commit was confirmed with [`Durability::Sync`] survives any crash, unchanged
+//! and in order, and recovery never finds an entry that was not added. [`Scan`] returns the entries and
+//! reports damage to acknowledged ones. A failed write or sync stops the journal permanently, and is never
+//! retried.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `handle` | [`Journal`]: add entries, wait, release |
-//! | `commit` | the buffer that a commit gathers in |
+//! | `commit` | commit buffers |
 //! | `writer` | the loops that write commits and keep files ready |
 //! | `pipeline` | when a second commit may be in flight |
-//! | `ring`, `maintain` | which files there are; creating and recycling them |
-//! | `format` | the bytes on disk |
-//! | `scan` | reading it all back |
-//! | `signal` | waking the writer, and thousands of waiters |
+//! | `ring`, `maintenance` | the state of the files; creating and recycling them |
+//! | `format` | the on-disk format |
+//! | `scan` | reading the journal during recovery |
+//! | `signal` | waking the writer and the waiters |
 
 mod checksum;
 mod commit;

@@ -1,7 +1,8 @@
 //! Decides when a commit may begin while the previous one is in flight.
 //!
-//! With one commit at a time, an entry waits for half of the previous commit on average, and then for its own. Two
-//! staggered commits halve that wait, but double the IOPS, so they are used only while they do not slow the disk.
+//! With one commit at a time, an entry waits for half of the previous commit on average, and then for its
+//! own. Two staggered commits halve that wait, but double the IOPS, so they are used only while they do not
+//! slow the disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,8 @@ impl Pipeline {
         }
     }
 
-    /// The delay between the start of a commit of `bytes` and that of the next. `None` if they must not overlap.
+    /// The delay between the start of a commit of `bytes` and that of the next. `None` if they must not
+    /// overlap.
     pub fn stagger(&self, bytes: usize) -> Option<Duration> {
         match self {
             Pipeline::Off => None,
@@ -53,7 +55,7 @@ impl Pipeline {
         }
     }
 
-    /// `has_successor` says whether entries were added while the commit was in flight.
+    /// Records a completed commit. `has_successor` is true if entries were added while it was in flight.
     pub fn note_commit(&mut self, bytes: usize, latency: Duration, has_successor: bool) {
         if let Pipeline::Adaptive(sampler) = self {
             sampler.note_commit(latency, has_successor && is_latency_bound(sampler, bytes));

@@ -1,11 +1,11 @@
-//! The ring of journal files: which are in use, which are ready, which come back.
+//! The state of the ring of journal files.
 //!
-//! A file's life: *ready* (zero-filled or recycled, with the header of its coming life synced) → *current* (takes commits) → complete →
-//! released by the flusher → *retired* → recycled into a ready file with a new sequence. Only bookkeeping here; the I/O is in
-//! [`super::maintain`].
+//! Lifecycle of a file: *ready* (new or recycled, with a synced header) → *current* (accepts commits) →
+//! *full* → released by the flusher → *retired* → recycled into a ready file with a new sequence number. This
+//! module only does the bookkeeping; the I/O is in [`super::maintenance`].
 //!
-//! Where that finds no space the file stays retired. What needs space is tried again when something else was recycled, or when the shell
-//! says that there may be some ([`Ring::retry`]); what needs none goes on.
+//! If recycling runs out of disk space, the file stays retired. Tasks that need space are retried after
+//! another file has been recycled, or after [`Ring::retry`]. Tasks that need no space continue.
 
 use super::{
     config::JournalConfig,
@@ -15,14 +15,14 @@ use super::{
 use crate::disk::block_align;
 use std::{collections::VecDeque, path::PathBuf, rc::Rc};
 
-/// An open file in one of its lives.
+/// An open journal file under its current sequence number.
 pub(super) struct RingFile<F> {
     pub seq: FileSeq,
     pub path: PathBuf,
     pub bytes: u64,
-    /// Writes that are durable when they return.
+    /// The O_DSYNC handle, whose writes are durable on completion.
     pub write_through: Rc<F>,
-    /// Writes that need a sync.
+    /// The handle for writes that need a separate sync.
     pub plain: Rc<F>,
 }
 
@@ -37,11 +37,12 @@ impl<F> Clone for RingFile<F> {
 /// A file that holds commits.
 pub(super) struct UsedFile<F> {
     pub file: Rc<RingFile<F>>,
-    /// Where the next commit goes.
+    /// The position of the next commit.
     pub tail: u64,
-    /// The last commit placed in it.
+    /// The last commit in the file.
     pub last: CommitSeq,
-    /// It holds acknowledged commits that do not verify: kept as evidence, not recycled.
+    /// Whether acknowledged commits in the file are corrupt. Such a file is kept for diagnosis instead of
+    /// being recycled.
     pub is_damaged: bool,
 }
 
@@ -49,9 +50,10 @@ pub(super) struct UsedFile<F> {
 pub(super) struct RetiredFile<F> {
     pub file: Rc<RingFile<F>>,
     pub is_damaged: bool,
-    /// A new file that takes its place, if it cannot be used again: there already, but it could not be put away yet.
+    /// The replacement for a file that cannot be reused. Set between its creation and the removal of the old
+    /// file.
     pub replacement: Option<RingFile<F>>,
-    /// Recycling it has found no space.
+    /// Whether an attempt to recycle the file ran out of disk space.
     has_found_no_space: bool,
 }
 
@@ -60,36 +62,37 @@ impl<F> RetiredFile<F> {
         Self { file, is_damaged, replacement: None, has_found_no_space: false }
     }
 
-    /// Whether it is as it should be, so that its bytes can be used again.
+    /// Whether the file can be recycled in place.
     pub fn is_reusable(&self, config: &JournalConfig) -> bool {
         !self.is_damaged && self.file.bytes == config.file_bytes
     }
 }
 
 pub(super) struct Ring<F> {
-    /// Oldest first. If `has_current`, the last one takes commits.
+    /// Oldest first. If `has_current`, the last file accepts commits.
     used: VecDeque<UsedFile<F>>,
     has_current: bool,
     ready: VecDeque<Rc<RingFile<F>>>,
     retired: VecDeque<RetiredFile<F>>,
-    /// Being created or recycled at this moment.
+    /// The number of files being created or recycled.
     preparing: usize,
     next_file_seq: FileSeq,
-    /// An entry was refused for want of a ready file.
+    /// Whether an entry was rejected because no file was ready.
     is_starved: bool,
-    /// The room that a refused commit needs, if that is more than a regular file has.
+    /// The size of a rejected commit that does not fit in a regular file.
     oversized_commit_bytes: Option<u64>,
-    /// Something failed for want of space; nothing that needs some is tried before something was recycled, or [`Ring::retry`].
+    /// Whether a task ran out of disk space. Tasks that need space are paused until a file is recycled or
+    /// [`Ring::retry`] is called.
     is_out_of_space: bool,
-    /// That was told, and no file was prepared since.
+    /// Whether the lack of space was logged since a file was last prepared.
     is_want_told: bool,
 }
 
-/// What the maintainer should do next.
+/// A unit of work for the maintenance loop.
 pub(super) enum Chore<F> {
     Recycle(RetiredFile<F>, FileSeq),
     Create(FileSeq),
-    /// Create a file of so many bytes, in place of the last ready file.
+    /// Replaces the last ready file with one of the given size in bytes.
     Oversize(RetiredFile<F>, FileSeq, u64),
 }
 
@@ -109,8 +112,8 @@ impl<F> Ring<F> {
         }
     }
 
-    /// Finds the place for a commit that must hold `at_least` bytes (header included): the file, the position, and how much
-    /// room there is. Nothing if the ring is full.
+    /// Finds space for a commit of `min_bytes`, including its header. Returns the file, the position and the
+    /// available bytes, or `None` if the ring is full.
     pub fn place(&mut self, at_least: usize) -> Option<(Rc<RingFile<F>>, u64, usize)> {
         let fits = |file: &UsedFile<F>| file.file.bytes - file.tail >= block_align(at_least) as u64;
         if !self.has_current || !self.used.back().is_some_and(fits) {
@@ -137,18 +140,19 @@ impl<F> Ring<F> {
         self.ready.iter().position(|file| file.bytes - FILE_HEADER_BYTES as u64 >= room)
     }
 
-    /// Asks for a file that can take a commit of `bytes`.
+    /// Requests a file large enough for a commit of `bytes`.
     pub fn request_oversized(&mut self, bytes: usize) {
         self.oversized_commit_bytes = self.oversized_commit_bytes.max(Some(block_align(bytes) as u64));
     }
 
-    /// There was no space for an oversized file. That must not hold up other entries, so the file that it was to replace stays ready.
+    /// Handles a lack of space for an oversized file. The original file stays ready, so that other entries
+    /// are not blocked.
     pub fn not_oversized(&mut self, kept: RetiredFile<F>) {
         self.preparing -= 1;
         self.ready.push_back(kept.file);
     }
 
-    /// A commit was sealed: the next one goes behind it.
+    /// Advances the tail of the current file past a sealed commit.
     pub fn occupy(&mut self, seq: CommitSeq, file_seq: FileSeq, bytes: usize) {
         let current = self.used.back_mut().expect("a commit was placed in it");
         assert_eq!(current.file.seq, file_seq, "commits are sealed in the order of their placement");
@@ -174,12 +178,12 @@ impl<F> Ring<F> {
         Some(FullFile { seq: file.seq, path: file.path.clone(), bytes: file.bytes, last: *last })
     }
 
-    /// How many files there are.
     pub fn total(&self) -> usize {
         self.used.len() + self.ready.len() + self.retired.len() + self.preparing
     }
 
-    /// The next piece of upkeep, if there is any: retired files first; growth when the last ready file is half full.
+    /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready and
+    /// the current one is half full.
     pub fn next_chore(&mut self, config: &JournalConfig) -> Option<Chore<F>> {
         if let Some(recycle) = self.next_retired(config) {
             return Some(recycle);
@@ -205,17 +209,17 @@ impl<F> Ring<F> {
         self.ready.is_empty() && self.has_current && self.used.back().is_some_and(is_mostly_full)
     }
 
-    /// The next file to recycle.
+    /// Returns a task for the next retired file that can be recycled.
     pub fn next_retired(&mut self, config: &JournalConfig) -> Option<Chore<F>> {
         let needs_space =
             |retired: &RetiredFile<F>| retired.has_found_no_space || !retired.is_reusable(config);
         let at = self.retired.iter().position(|retired| !self.is_out_of_space || !needs_space(retired))?;
-        let retired = self.retired.remove(at).expect("found there");
+        let retired = self.retired.remove(at).expect("found above");
         self.preparing += 1;
         Some(Chore::Recycle(retired, self.take_file_seq()))
     }
 
-    /// Whether growth has stopped for want of space.
+    /// Whether growth is paused for lack of disk space.
     pub fn is_out_of_space(&self) -> bool {
         self.is_out_of_space
     }
@@ -226,13 +230,14 @@ impl<F> Ring<F> {
         seq
     }
 
-    /// For [`super::Journal::open`], which creates files regardless of the cap: a ring that a crash left full must be able to go on.
+    /// Starts a file creation regardless of `max_files`. [`super::Journal::open`] needs this to make progress
+    /// if the ring was full at a crash.
     pub fn start_creating(&mut self) -> FileSeq {
         self.preparing += 1;
         self.take_file_seq()
     }
 
-    /// A chore has given a file that can be used.
+    /// Adds the file that a maintenance task has prepared.
     pub fn prepared(&mut self, file: RingFile<F>, was_recycled: bool) {
         self.preparing -= 1;
         self.is_starved = false;
@@ -241,7 +246,8 @@ impl<F> Ring<F> {
         self.ready.push_back(Rc::new(file));
     }
 
-    /// A chore has given no file, for want of space; the one that was to be recycled comes back. Answers whether that is news.
+    /// Handles a task that ran out of space, and requeues its retired file. Returns whether the error should
+    /// be logged.
     pub fn not_prepared(&mut self, retired: Option<RetiredFile<F>>) -> bool {
         self.preparing -= 1;
         self.is_out_of_space = true;
@@ -249,7 +255,7 @@ impl<F> Ring<F> {
         !std::mem::replace(&mut self.is_want_told, true)
     }
 
-    /// There may be space again. Answers whether something has waited for that.
+    /// Resumes the tasks that need disk space. Returns whether they were paused.
     pub fn retry(&mut self) -> bool {
         std::mem::take(&mut self.is_out_of_space)
     }
@@ -258,7 +264,6 @@ impl<F> Ring<F> {
         self.ready.len()
     }
 
-    /// Fills in what the ring knows of the pressure.
     pub fn pressure(&self, config: &JournalConfig, released: CommitSeq, waiting_bytes: u64) -> Pressure {
         let complete = self.used.len() - usize::from(self.has_current);
         let current = self.used.back().filter(|_| self.has_current);
@@ -281,7 +286,7 @@ impl<F> Ring<F> {
     }
 }
 
-/// The largest payload that a journal with files of this size can take.
+/// The largest payload that fits in a file of `file_bytes`.
 pub(super) fn max_payload_bytes(file_bytes: u64) -> u64 {
     file_bytes - (FILE_HEADER_BYTES + COMMIT_HEADER_BYTES + ENTRY_HEADER_BYTES) as u64
 }

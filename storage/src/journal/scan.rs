@@ -1,18 +1,20 @@
-//! Reading a journal back: which commits count, in which order, and what is missing.
+//! Reads a journal during recovery: determines the valid commits and their order, and detects damage.
 //!
-//! [`Scan::open`] reads every file once and checks everything, file by file in bounded memory, keeping only the places of commits. Then
-//! [`Scan::next`] reads the commits that count a second time, in order.
+//! [`Scan::open`] reads and verifies one file at a time in bounded memory, and keeps only the locations of
+//! commits. [`Scan::next`] then reads the valid commits again, in order.
 //!
-//! A commit is *whole* if all its checksums hold. Of the whole commits of this journal that lie in the file life that they were written for,
+//! A commit is *intact* if all its checksums match. Intact commits whose journal id and file sequence match
+//! their file are classified as follows:
 //!
-//! - those are **void** that a crash left behind and that a later generation wrote over: commit sequence at or above the first one of a
-//!   later generation;
-//! - those are **released** that any header calls released: they are in synced segments;
-//! - the others have to be without a hole from the last released one on. A hole followed by a commit that was closed when the missing one
-//!   was already synced is **damage**: acknowledged data is gone. A hole without such a follower is the end of the journal: what lies behind it
-//!   was written, but not synced, when the power went. (With "sync" durability at most two commits at a time are not synced.)
+//! - **Stale** commits were left by a crash and superseded: their sequence is at or above the first commit of
+//!   a later generation.
+//! - **Released** commits, according to any header, are in synced segments.
+//! - The others must follow the last released commit without a gap. If a later commit's header shows that a
+//!   missing commit had been synced, the gap is **damage**: acknowledged data is lost. Any other gap is the
+//!   end of the journal: the commits after it were written but not synced when power was lost. (With "sync"
+//!   durability, at most two commits are unsynced at a time.)
 //!
-//! Files are not trusted by name but by header, and without a readable header by the commits in them.
+//! A file is identified by its header rather than its name, or by its commits if the header is unreadable.
 
 use super::{
     config::JournalConfig,
@@ -37,57 +39,55 @@ use std::{
 };
 use uuid::Uuid;
 
-/// How much is read at a time.
+/// The minimum size of a read.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// Acknowledged commits that do not verify, or are not there.
+/// Acknowledged commits that are corrupt or missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The commits that are hit.
     pub commits: RangeInclusive<CommitSeq>,
-    /// The file where they should be.
+    /// The file that should contain the commits.
     pub path: PathBuf,
-    /// Where in the file the first of them is, or should be.
+    /// The actual or expected position of the first affected commit.
     pub position: u64,
-    /// The partitions that are known to be hit. [`Scan::next`] sets their entries apart from here on.
+    /// The partitions known to be affected. [`Scan::next`] returns their later entries separately.
     pub partitions: Vec<TopicIdPartition>,
-    /// Whether there can be no others. If not, a gap in a partition's offsets tells, except where its last entry was hit.
+    /// Whether `partitions` is exhaustive. If not, other affected partitions show a gap in their offsets,
+    /// unless they lost their last entry.
     pub is_complete: bool,
 }
 
-/// One commit as it was written.
+/// A commit read from the journal.
 #[derive(Clone, Debug)]
 pub struct ScannedCommit {
-    /// Its number.
     pub seq: CommitSeq,
-    /// The file in which it lies.
     pub file_seq: FileSeq,
-    /// Its entries in the order in which they were added.
+    /// The entries, in append order.
     pub entries: Vec<ScannedEntry>,
     /// The intact entries of partitions that have lost an earlier one. They can only be salvaged.
     pub after_damage: Vec<ScannedEntry>,
-    /// All of it: the entries' locations count from its start. A slice of a larger piece of the file, which it keeps in memory.
+    /// The whole commit, which entry locations are relative to. Pins the larger read buffer that it is a
+    /// slice of.
     pub bytes: Bytes,
 }
 
-/// One entry as it was added.
+/// An entry read from the journal.
 #[derive(Clone, Debug)]
 pub struct ScannedEntry {
-    /// What it says.
     pub header: EntryHeader,
-    /// Its payload: a slice of a larger piece of the file, which it keeps in memory.
+    /// Pins the larger read buffer that it is a slice of.
     pub payload: Bytes,
-    /// Where it lies in the commit.
+    /// The location of the payload in the commit.
     pub location: Location,
 }
 
-/// The commits of a journal from the last released one on.
+/// A reader of a journal's unreleased commits.
 pub struct Scan<D: Disk> {
     readers: Vec<Reader<D>>,
     files: Vec<FoundFile>,
     pending: VecDeque<Place>,
     damage: Vec<Damage>,
-    /// Partitions that are hit, each with the commit from which on nothing of it is given out.
+    /// The partitions with a damaged entry, each with the first affected commit.
     hit: BTreeMap<TopicIdPartition, CommitSeq>,
     end_offsets: BTreeMap<TopicIdPartition, Offset>,
     journal: Option<(Uuid, u64)>,
@@ -104,30 +104,30 @@ pub(super) struct FoundFile {
     pub bytes: u64,
     /// The end of its last commit.
     pub end: u64,
-    /// The last commit that counts; 0 if there is none.
+    /// The last valid commit, or `CommitSeq::NONE`.
     pub last: CommitSeq,
     pub is_damaged: bool,
 }
 
-/// A commit in a file, whole or not.
+/// The location and a summary of a commit, which may be corrupt.
 #[derive(Clone)]
 struct Place {
     file: usize,
     pos: u64,
     header: CommitHeader,
     is_whole: bool,
-    /// Of a commit that is not whole: whether all entries could be named, and those that were hit.
+    /// Whether all entry headers are readable, in which case `damaged_partitions` is exhaustive.
     is_listed: bool,
     hit: BTreeSet<TopicIdPartition>,
-    /// The large batches that it names, each by the offset behind it.
+    /// The large batches that the commit references, each identified by its end offset.
     named: Vec<(TopicIdPartition, Offset)>,
-    /// The partitions that it deletes.
+    /// The partitions that the commit deletes.
     deleted: Vec<TopicIdPartition>,
-    /// The partitions whose offset 0 it holds, names, or marks as the start of a gap.
+    /// The partitions whose offset 0 the commit contains, references, or marks as the start of a gap.
     begun: Vec<TopicIdPartition>,
 }
 
-/// Removes what a crash left half-made.
+/// Removes files whose creation was interrupted by a crash.
 pub(super) async fn remove_unfinished<D: Disk>(disk: &D, dir: &Path) -> DiskResult<()> {
     for entry in disk.list(dir).await? {
         if entry.name.ends_with(NEW_SUFFIX) {
@@ -138,7 +138,8 @@ pub(super) async fn remove_unfinished<D: Disk>(disk: &D, dir: &Path) -> DiskResu
 }
 
 impl<D: Disk> Scan<D> {
-    /// Reads the journal in `dir` without changing anything: also for the journals of shards that are no more.
+    /// Scans the journal in `dir` without modifying it. Also used for the journals of shards that no longer
+    /// exist.
     pub async fn open(disk: D, dir: &Path) -> Result<Self, StorageError> {
         let mut scan = Self {
             readers: Vec::new(),
@@ -168,7 +169,7 @@ impl<D: Disk> Scan<D> {
         Ok(scan)
     }
 
-    /// The next commit, or nothing after the last one.
+    /// Returns the next commit, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<ScannedCommit>, StorageError> {
         let Some(place) = self.pending.pop_front() else { return Ok(None) };
         let reader = &mut self.readers[place.file];
@@ -203,31 +204,32 @@ impl<D: Disk> Scan<D> {
         Ok(Some(ScannedCommit { seq, file_seq: place.header.file_seq, entries, after_damage, bytes: commit }))
     }
 
-    /// The large batches that the commits to come name, in order, each by the offset behind it.
+    /// The large batches that the remaining commits reference, in order, each identified by its end offset.
     pub fn named_batches(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition, Offset)> {
         self.pending
             .iter()
             .flat_map(|place| place.named.iter().map(|(id, end)| (place.header.seq, *id, *end)))
     }
 
-    /// The undamaged partitions whose offset 0 is among the entries to come.
+    /// The undamaged partitions whose offset 0 is among the remaining entries.
     pub fn beginnings(&self) -> impl Iterator<Item = TopicIdPartition> {
         self.pending.iter().flat_map(|place| &place.begun).copied().filter(|id| !self.hit.contains_key(id))
     }
 
-    /// For each partition, an upper bound of the offset that a replay can reach. It also covers released commits.
+    /// For each partition, an upper bound of the offset that a replay can reach. It also covers released
+    /// commits.
     pub fn end_offsets(&self) -> &BTreeMap<TopicIdPartition, Offset> {
         &self.end_offsets
     }
 
-    /// The partition deletions among the entries to come, in order.
+    /// The partition deletions among the remaining entries, in order.
     pub fn deletions(&self) -> impl Iterator<Item = (CommitSeq, TopicIdPartition)> {
         let all =
             self.pending.iter().flat_map(|place| place.deleted.iter().map(|id| (place.header.seq, *id)));
         all.filter(|(seq, id)| !self.is_hit(id, *seq))
     }
 
-    /// The undamaged partitions that have batches among the entries to come. Reads all those commits once more.
+    /// The undamaged partitions that have batches among the remaining entries. Rereads all remaining commits.
     pub async fn partitions_with_batches(&mut self) -> Result<BTreeSet<TopicIdPartition>, StorageError> {
         let mut found = BTreeSet::new();
         for place in &self.pending {
@@ -247,27 +249,27 @@ impl<D: Disk> Scan<D> {
         self.hit.get(partition).is_some_and(|from| *from <= seq)
     }
 
-    /// Acknowledged commits that are damaged or missing. Empty on a healthy disk, whatever crashed.
+    /// Acknowledged commits that are corrupt or missing. Always empty on a healthy disk, even after a crash.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
 
-    /// Everything up to this commit is in synced segments and is not given out.
+    /// All commits up to this one are in synced segments, and are skipped.
     pub fn released(&self) -> CommitSeq {
         self.released
     }
 
-    /// The last commit that counts.
+    /// The last valid commit.
     pub fn last(&self) -> CommitSeq {
         self.last
     }
 
-    /// How many commits were written but not synced before a crash that took one of their predecessors, so that they cannot be used.
+    /// The number of unsynced commits that were discarded because a predecessor was lost in a crash.
     pub fn dropped_commits(&self) -> usize {
         self.dropped
     }
 
-    /// The shard that wrote the journal; nothing if the journal is empty.
+    /// `None` if the journal is empty.
     pub fn journal_id(&self) -> Option<Uuid> {
         self.journal.map(|(journal_id, _)| journal_id)
     }
@@ -281,7 +283,7 @@ impl<D: Disk> Scan<D> {
         self.max_file_seq
     }
 
-    /// Who writes from now on.
+    /// The identity of the next generation.
     pub(super) fn next_identity(&self, config: &JournalConfig) -> Identity {
         let (journal_id, generation) = self.journal.unwrap_or((config.new_journal_id, 0));
         Identity {
@@ -292,7 +294,7 @@ impl<D: Disk> Scan<D> {
         }
     }
 
-    /// Reads one file through and notes what is in it.
+    /// Reads a whole file and collects its header and commits.
     async fn survey(
         &mut self,
         disk: &D,
@@ -336,11 +338,11 @@ impl<D: Disk> Scan<D> {
             };
             let commit = reader.get(pos, header.commit_bytes() as usize).await?;
             let place = inspect(index, pos, header, &commit, &mut self.end_offsets);
-            // Inside a commit that is not whole there may be, for all we know, the start of another one.
+            // Another commit may start inside a corrupt one.
             pos += if place.is_whole { header.commit_bytes() } else { BLOCK as u64 };
             found.push(place);
         }
-        // Without a file header the newest life counts.
+        // Without a file header, use the highest file sequence among the commits.
         let seq = file_header
             .map(|header| header.file_seq)
             .or_else(|| found.iter().map(|place| place.header.file_seq).max());
@@ -371,7 +373,7 @@ impl<D: Disk> Scan<D> {
         Ok(())
     }
 
-    /// Notes the journal and its newest generation; a file of another journal has no business here.
+    /// Records the journal id and its newest generation. Fails if the file belongs to another journal.
     fn belongs(&mut self, identity: &Identity, path: &Path) -> Result<(), StorageError> {
         let (journal_id, generation) = self.journal.unwrap_or((identity.journal_id, 0));
         if journal_id != identity.journal_id {
@@ -386,7 +388,7 @@ impl<D: Disk> Scan<D> {
         Ok(())
     }
 
-    /// Decides which commits count; see the module's documentation.
+    /// Determines the valid commits, as described in the module documentation.
     fn judge(&mut self, file_headers: &[(Identity, CommitSeq)], places: Vec<Place>) {
         let whole = || places.iter().filter(|place| place.is_whole).map(|place| &place.header);
         let mut generations = BTreeMap::new();
@@ -434,7 +436,7 @@ impl<D: Disk> Scan<D> {
         }
     }
 
-    /// The commits `missing` were synced before `next` was written, and are not whole.
+    /// Records that the synced commits `missing`, which precede `next`, are corrupt or absent.
     fn note_damage(&mut self, missing: RangeInclusive<CommitSeq>, next: &Place, broken: &[Place]) {
         let previous = self.pending.back().map(|place| (place.file, place.pos + place.header.commit_bytes()));
         let remains: Vec<_> =
@@ -460,11 +462,11 @@ impl<D: Disk> Scan<D> {
             is_complete: listed.len() as u64 == missing.end().0 - missing.start().0 + 1,
             commits: missing,
         });
-        // What is left of them is as good as ever for the partitions that were not hit.
+        // The intact entries of these commits remain valid for the unaffected partitions.
         self.pending.extend(remains);
     }
 
-    /// Oldest life first, readers with their files.
+    /// Sorts the files and their readers by file sequence.
     fn order_files(&mut self) {
         let mut order: Vec<usize> = (0..self.files.len()).collect();
         order.sort_by_key(|i| self.files[*i].seq);
@@ -484,7 +486,7 @@ impl<D: Disk> Scan<D> {
     }
 }
 
-/// Checks one commit whose header is sound.
+/// Verifies and summarizes a commit whose header is valid.
 fn inspect(
     file: usize,
     pos: u64,
@@ -519,7 +521,7 @@ fn inspect(
     Place { file, pos, header, is_whole, is_listed, hit, named, deleted, begun }
 }
 
-/// Reads a file in large pieces.
+/// A buffered file reader.
 struct Reader<D: Disk> {
     file: Rc<D::File>,
     path: PathBuf,
@@ -528,7 +530,7 @@ struct Reader<D: Disk> {
 }
 
 impl<D: Disk> Reader<D> {
-    /// `len` bytes at `pos`; fewer only at the end of the file.
+    /// Reads `len` bytes at `pos`, or fewer at the end of the file.
     async fn get(&mut self, pos: u64, len: usize) -> DiskResult<Bytes> {
         let end = self.start + self.window.len() as u64;
         if pos < self.start || pos + len as u64 > end {
@@ -540,7 +542,7 @@ impl<D: Disk> Reader<D> {
         Ok(self.window.slice(from..to))
     }
 
-    /// Gives the memory back; later reads are still possible.
+    /// Frees the read buffer. Later reads are still possible.
     fn forget(&mut self) {
         self.window = Bytes::new();
     }

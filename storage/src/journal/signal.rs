@@ -1,4 +1,4 @@
-//! Waking one task of the same executor, and thousands of them.
+//! Single-threaded wakeups for the journal's loops and for tasks that wait for durability.
 
 use super::entry::CommitSeq;
 use crate::error::JournalError;
@@ -11,7 +11,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// A flag that one task waits for. Setting it twice before it is seen counts once.
+/// A flag that one task waits for. Repeated calls of `set` coalesce.
 #[derive(Default)]
 pub(super) struct Signal {
     is_set: Cell<bool>,
@@ -39,22 +39,22 @@ impl Signal {
     }
 }
 
-/// Lists of waiters that are kept for the next commits, and how long they may be.
+/// Limits on the number and capacity of waiter lists that are kept for reuse.
 const SPARE_LISTS: usize = 4;
 const SPARE_WAITERS: usize = 256;
 
-/// Who waits for one commit; a place is emptied when its waiter goes.
+/// The waiters of one commit. A slot is cleared when its waiter is dropped.
 type Waiters = Vec<Option<Waker>>;
 
-/// How far the journal is durable, and who waits for more. Every waiter has a waker of its own in a list per commit, so their
-/// number has no limit but memory.
+/// The last durable commit, and the waiters for later ones. Each waiter has its own waker in a per-commit
+/// list, so only memory limits their number.
 #[derive(Default)]
 pub(super) struct Progress {
     durable: Cell<CommitSeq>,
     end: RefCell<Option<JournalError>>,
-    /// In the order of commits.
+    /// Sorted by commit.
     waiters: RefCell<VecDeque<(CommitSeq, Waiters)>>,
-    /// Empty lists: a commit in steady state allocates none.
+    /// Empty lists for reuse, so that commits do not allocate in steady state.
     spare: RefCell<Vec<Waiters>>,
 }
 
@@ -69,7 +69,7 @@ impl Progress {
         self.durable.get()
     }
 
-    /// Everything up to `seq` is durable.
+    /// Marks all commits through `seq` as durable and wakes their waiters.
     pub fn advance(&self, seq: CommitSeq) {
         assert!(seq > self.durable.get(), "commit {seq} is confirmed after {}", self.durable.get());
         assert!(self.end.borrow().is_none(), "commit {seq} is confirmed after the journal has ended");
@@ -77,7 +77,7 @@ impl Progress {
         self.wake_through(seq);
     }
 
-    /// Nothing more will become durable. The first reason stays.
+    /// Fails all waits for commits that are not durable yet. Only the first reason is kept.
     pub fn end(&self, reason: JournalError) {
         self.end.borrow_mut().get_or_insert(reason);
         self.wake_through(CommitSeq(u64::MAX));
@@ -103,7 +103,7 @@ impl Progress {
         Durable { progress: self.clone(), seq, slot: None }
     }
 
-    /// Puts `waker` into the commit's list, in the place that the waiter has already, if it has one; answers the place.
+    /// Stores `waker` in the commit's list, reusing `slot` if given. Returns the slot.
     fn register(&self, seq: CommitSeq, slot: Option<usize>, waker: Waker) -> usize {
         let mut waiters = self.waiters.borrow_mut();
         let at = waiters.partition_point(|(commit, _)| *commit < seq);
@@ -133,7 +133,7 @@ impl Progress {
 pub struct Durable {
     progress: Rc<Progress>,
     seq: CommitSeq,
-    /// This waiter's place in the list of its commit.
+    /// This waiter's index in the list of its commit.
     slot: Option<usize>,
 }
 

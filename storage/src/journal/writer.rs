@@ -1,4 +1,4 @@
-//! The loops behind a journal: one writes commits and confirms them in order; the other keeps ready files at hand.
+//! The journal's two loops: one writes commits and confirms them in order, and the other prepares files.
 
 use super::{
     config::{Durability, JournalConfig},
@@ -19,7 +19,7 @@ use futures::{
 };
 use std::{pin::pin, rc::Rc};
 
-/// Writes commits as they come, until the journal has ended.
+/// Writes commits until the journal is closed or fails.
 pub(super) async fn write_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
     let mut pipeline = Pipeline::new(&inner.config.pipelining);
     loop {
@@ -46,7 +46,8 @@ fn ended(reason: JournalError) -> Result<(), StorageError> {
 /// A commit that has started, and its file.
 type Started<D> = (Commit, Rc<RingFile<<D as Disk>::File>>);
 
-/// Starts the oldest sealed commit, or else the open one, unless it is held or asks for less than `at_least`.
+/// Starts the oldest sealed commit, or else the open one, unless it is held or its durability is below
+/// `min_durability`.
 fn start_next<D: Disk>(inner: &Inner<D>, at_least: Durability) -> Option<Started<D>> {
     let mut state = inner.state.borrow_mut();
     if state.sealed.is_empty() && state.open.as_ref().is_some_and(|open| open.durability >= at_least) {
@@ -71,7 +72,7 @@ fn start_next<D: Disk>(inner: &Inner<D>, at_least: Durability) -> Option<Started
     Some((commit, sealed.file))
 }
 
-/// Writes a commit, makes it as durable as its entries asked for, and confirms it.
+/// Writes a commit with its requested durability, and confirms it.
 async fn write<D: Disk>(
     inner: &Inner<D>,
     pipeline: &mut Pipeline,
@@ -93,7 +94,8 @@ async fn write<D: Disk>(
         }
     });
     if durability == Durability::Sync {
-        // A written-through commit would not be enough: the scan stops at the first commit that is missing.
+        // An O_DSYNC write would not cover earlier unsynced commits, and recovery stops at the first missing
+        // commit.
         sync_written(inner).await?;
     }
     inner.confirm(commit);
@@ -104,7 +106,8 @@ async fn write_through<D: Disk>((commit, file): Started<D>) -> DiskResult<Commit
     file.write_through.write_at(commit.position.into(), &commit.buffer, commit.bytes).await.map(|()| commit)
 }
 
-/// Writes synced commits until none is in flight. They may reach the disk in any order, but are confirmed in theirs.
+/// Writes synced commits until none is in flight. They may reach the disk in any order, but are confirmed in
+/// sequence.
 async fn write_pipelined<D: Disk>(
     inner: &Inner<D>,
     pipeline: &mut Pipeline,
@@ -144,7 +147,7 @@ fn written<D: Disk>(
 }
 
 impl<D: Disk> Inner<D> {
-    /// Confirms a commit that was written through.
+    /// Confirms a commit that was written with O_DSYNC.
     fn confirm_synced(&self, pipeline: &mut Pipeline, commit: Commit) {
         let Commit { seq, bytes, started, .. } = commit;
         written(self, seq, bytes, |state| {
@@ -156,7 +159,7 @@ impl<D: Disk> Inner<D> {
     }
 
     fn confirm(&self, commit: Commit) {
-        // The other loop or `sync_now` may have failed meanwhile; then nothing is confirmed any more.
+        // Nothing may be confirmed after a concurrent failure of the maintenance loop or `sync_now`.
         if self.progress.ended().is_none() {
             let seq = commit.seq;
             self.notify(JournalEvent::Done(commit));
@@ -166,7 +169,7 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// Syncs all that is written. Every commit that was written before the call is synced when it returns.
+/// Syncs every commit that was written before the call.
 pub(super) async fn sync_written<D: Disk>(inner: &Inner<D>) -> DiskResult<()> {
     let (target, files) = {
         let state = inner.state.borrow();
@@ -182,7 +185,7 @@ pub(super) async fn sync_written<D: Disk>(inner: &Inner<D>) -> DiskResult<()> {
     Ok(())
 }
 
-/// Creates and recycles files as the ring asks, until the journal has ended.
+/// Creates and recycles files until the journal is closed or fails.
 pub(super) async fn maintain_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), StorageError> {
     loop {
         if let Some(reason) = inner.progress.ended() {
@@ -236,7 +239,8 @@ async fn carry_out<D: Disk>(inner: &Inner<D>, chore: Chore<D::File>) -> DiskResu
     Ok(())
 }
 
-/// Recycles what recovery has found released, and creates files until the ring has its initial number, one of them ready at least.
+/// Recycles the released files, and creates files until the ring has `initial_files` and at least one is
+/// ready.
 pub(super) async fn prepare_first_files<D: Disk>(inner: &Rc<Inner<D>>) -> Result<(), DiskError> {
     loop {
         let chore = {

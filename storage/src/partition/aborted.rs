@@ -1,8 +1,10 @@
-//! Aborted transactions: readers of committed records are told of them with what they read, and leave out what is theirs (`TransactionIndex`, KIP-98).
+//! The aborted transaction index (`TransactionIndex`, KIP-98). Fetch responses list the aborted transactions,
+//! so that `read_committed` consumers can skip their records.
 //!
-//! An entry belongs to the segment that holds its marker. Of the active segment, and of what is not in segments yet, entries are in memory and in the checkpoint.
-//! When a segment is closed they go to a file beside it in Kafka's format, `<base offset>.txnindex`; without entries there is no file. If a file is damaged it
-//! is made anew from the batches: a first offset that is too low would hide committed records, so nothing is guessed.
+//! An entry belongs to the segment that holds its marker. Entries for the active segment and for unflushed
+//! batches are kept in memory and in the checkpoint. When a segment is closed, its entries, if any, are
+//! written to `<base offset>.txnindex` in Kafka's format. A damaged file is rebuilt from the batches. First
+//! offsets are never estimated, because one that is too low would hide committed records.
 //!
 //! ```text
 //! entry = version i16 (0), producer id i64, first offset i64, last offset i64 (of the marker), last stable offset i64
@@ -28,17 +30,16 @@ use crate::{
 use protocol::records::iter_batches;
 use std::rc::Rc;
 
-/// The ending of the files' names.
+/// The file name suffix of a transaction index.
 pub(crate) const SUFFIX: &str = "txnindex";
 const ENTRY_BYTES: usize = 34;
 const VERSION: i16 = 0;
 
-/// An aborted transaction, as a fetch response names it.
+/// An aborted transaction, as listed in a fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// The producer.
     pub producer_id: ProducerId,
-    /// Its records from here on, to the next marker, do not count.
+    /// The producer's records from this offset up to its next marker are aborted.
     pub first_offset: Offset,
 }
 
@@ -71,19 +72,19 @@ impl Aborted {
     }
 }
 
-/// The bytes of a segment's file.
+/// Encodes a transaction index file.
 pub(crate) fn encode(entries: &[Aborted]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
     entries.iter().for_each(|entry| entry.encode(&mut bytes));
     bytes
 }
 
-/// The CRC-32C of a segment's file; without entries there is no file.
+/// The CRC-32C of the index file. `None` without entries, because no file is written then.
 pub(crate) fn checksum(entries: &[Aborted]) -> Option<u32> {
     (!entries.is_empty()).then(|| crc32c::crc32c(&encode(entries)))
 }
 
-/// What a file says of a segment that ends at `end`. `None`: it is damaged.
+/// Decodes the index file of a segment that ends at `end`. Returns `None` if it is corrupt.
 fn decode(bytes: &[u8], end: Offset) -> Option<Vec<Aborted>> {
     let (entries, []) = bytes.as_chunks::<ENTRY_BYTES>() else { return None };
     let entries = entries.iter().map(Aborted::decode).collect::<Option<Vec<_>>>()?;
@@ -94,12 +95,15 @@ fn decode(bytes: &[u8], end: Offset) -> Option<Vec<Aborted>> {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The aborted transactions that have records from `from` up to `next_offset`, which is not above the last stable offset. In the order of their markers.
+    /// Returns the aborted transactions that overlap `from..next_offset`, in marker order. `next_offset` must
+    /// not exceed the last stable offset.
     ///
-    /// To be asked right after the read: compaction forgets those of which it has removed all records. Does not wait where the log has none, or where they are in memory.
+    /// Call this directly after the read, because compaction drops the entries of transactions whose records
+    /// it has removed. Completes immediately if the log has no entries or they are in memory.
     ///
     /// # Errors
-    /// [`ReadError::OffsetOutOfRange`] if retention has taken away what was read: what was aborted there is not known any more. See [`ReadError`].
+    /// [`ReadError::OffsetOutOfRange`] if retention has deleted the range, and its entries, since the read.
+    /// See [`ReadError`].
     pub async fn aborted_transactions(
         &self,
         from: Offset,
@@ -124,7 +128,8 @@ impl<D: Disk> PartitionLog<D> {
     async fn aborted_locally(&self, from: Offset, next_offset: Offset) -> Result<Vec<Aborted>, ReadError> {
         let has_some = {
             let state = self.inner.state.borrow();
-            // A repair leaves out what lies below the local start, so the footer knows better.
+            // A repair omits the records below the local start, so the chunk footer is authoritative for
+            // them.
             if state.config.tiering.is_some() {
                 state.check_read(from)?
             } else {
@@ -137,13 +142,13 @@ impl<D: Disk> PartitionLog<D> {
         }
         let found = self.inner.undisturbed(async || self.inner.aborted_between(from, next_offset).await);
 
-        // In a box, as a read from segments is.
+        // Boxed to keep the caller's future small, as for segment reads.
         Box::pin(found).await
     }
 }
 
 impl<D: Disk> LogInner<D> {
-    /// The aborted transactions that have records from `from` up to `next_offset`.
+    /// Returns the aborted transactions that overlap `from..next_offset`.
     pub(crate) async fn aborted_between(
         &self,
         from: Offset,
@@ -152,7 +157,7 @@ impl<D: Disk> LogInner<D> {
         let mut found = Vec::new();
         let mut at = from;
         loop {
-            // One at a time: the active segment may be closed meanwhile, or retention take the first one.
+            // Look up one segment at a time, because a roll or retention may change the list during an await.
             let (segment, end) = {
                 let state = self.state.borrow();
                 state.check_held(from)?;
@@ -185,7 +190,8 @@ impl<D: Disk> LogInner<D> {
         state.segments.iter().any(|s| (s.base_offset, s.revision) == (segment.base_offset, segment.revision))
     }
 
-    /// The entries of a closed segment that has some and ends at `end`: as they were loaded earlier, from the file, or from the batches if that is damaged.
+    /// Loads the entries of a closed segment that has some and ends at `end`: from the cache, from the index
+    /// file, or from the batches if that file is corrupt.
     pub(crate) async fn load_aborted(
         &self,
         segment: &SegmentMeta,
@@ -206,7 +212,7 @@ impl<D: Disk> LogInner<D> {
         Ok(entries)
     }
 
-    /// The entries in a closed segment's file; `None` if that is gone or damaged.
+    /// Reads the index file of a closed segment. Returns `None` if it is missing or corrupt.
     pub(super) async fn read_aborted(
         &self,
         segment: &SegmentMeta,
@@ -223,8 +229,9 @@ impl<D: Disk> LogInner<D> {
             .filter(|_| segment.aborted_crc.is_none_or(|crc| crc == crc32c::crc32c(&bytes))))
     }
 
-    /// Finds out again which transactions were aborted in a segment, by a walk from the log's beginning: only so it is known where each of them began. Writes them
-    /// down, unless somebody is changing the log's files; then the next start may have to do it again. The result holds only up to `end`.
+    /// Rebuilds a segment's entries by scanning from the start of the log, which is the only way to find
+    /// where each transaction began. The result is valid only up to `end`. It is not persisted while the
+    /// log's files are being changed, so the rebuild may be repeated after a restart.
     async fn rebuild_aborted(&self, segment: &SegmentMeta, end: Offset) -> Result<Vec<Aborted>, ReadError> {
         let swaps = self.state.borrow().swaps;
         let mut closed: Vec<_> = {
@@ -232,7 +239,7 @@ impl<D: Disk> LogInner<D> {
             state.check_not_missing(state.log_start..end)?;
             state.segment_ranges().collect()
         };
-        // Others may have lost theirs, too, and one walk serves them all.
+        // Later segments may have lost their indexes too, and one scan rebuilds them all.
         let is_needed = |(other, _): &(SegmentMeta, _)| other.base_offset <= segment.base_offset;
         closed.pop_if(|active| !is_needed(active));
         closed.truncate(
@@ -315,7 +322,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// The active segment is about to be closed: writes down which transactions were aborted in it. Nothing that follows the segment is on the disk before that is.
+    /// Writes the transaction index of the active segment before a roll. It must be durable before the next
+    /// segment exists.
     pub(crate) async fn index_aborted(&self, active: &SegmentMeta) -> Result<(), StorageError> {
         let entries: Rc<[Aborted]> = {
             let state = self.state.borrow();
@@ -330,7 +338,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// The aborted transactions of the segment that becomes the active one when the log ends at `to`. `segments` are those that are left.
+    /// Returns the aborted transactions of the segment that becomes active after a truncation to `to`.
+    /// `segments` are the remaining segments.
     pub(crate) async fn aborted_at(
         &self,
         to: Offset,
@@ -343,7 +352,7 @@ impl<D: Disk> LogInner<D> {
         let mut entries = match (segments.last(), next) {
             (Some(last), Some(next)) if last.has_aborted => {
                 match self.load_aborted(last, next.base_offset).await {
-                    // No replica may have the records that are cut off.
+                    // The missing records are being truncated, and possibly no replica has them.
                     Err(ReadError::Missing { first, .. }) if first >= to => {
                         self.rebuild_aborted(last, to).await?
                     }
@@ -357,7 +366,7 @@ impl<D: Disk> LogInner<D> {
         Ok(entries)
     }
 
-    /// Writes the file of a segment, durably; without entries there is none.
+    /// Writes a segment's index file durably, or removes it if there are no entries.
     pub(crate) async fn write_aborted(
         &self,
         base_offset: Offset,
@@ -394,7 +403,7 @@ mod tests {
         let first: Vec<u8> = [&[0, 0][..], &5i64.to_be_bytes(), &1i64.to_be_bytes()].concat();
         assert_eq!((bytes.len(), &bytes[..18]), (68, &first[..]));
         assert_eq!(decode(&bytes, Offset(10)), Some(entries));
-        assert_eq!(decode(&bytes, Offset(9)), None, "a marker behind the segment");
+        assert_eq!(decode(&bytes, Offset(9)), None, "a marker beyond the segment");
         for len in 0..68 {
             assert!(len == 34 || decode(&bytes[..len], Offset(10)).is_none(), "{len}");
         }
@@ -405,7 +414,7 @@ mod tests {
 
     #[test]
     fn a_reader_is_told_of_those_that_overlap_with_what_it_has_read() {
-        // One from 0 to 20, two within it.
+        // One transaction spans offsets 0 to 20, and two others are nested in it.
         let entries = [aborted(2, 5, 0), aborted(7, 9, 0), aborted(0, 20, 21), aborted(30, 35, 36)];
         let told = |from, next| {
             let mut found = Vec::new();

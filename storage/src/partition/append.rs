@@ -1,4 +1,4 @@
-//! Appending to a log: what a client's batch has to meet, and how any batch gets its place.
+//! The append path: validates client batches, and adds batches to the journal or directly to their segment.
 
 use protocol::records::{BatchView, EndTxnMarker, Origin, ValidatedBatch};
 
@@ -17,7 +17,7 @@ use crate::planted::PlantedBug;
 use crate::store::shared::add;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 
-/// A batch to be placed in a log.
+/// A batch to append, with the header fields that the log needs.
 pub(super) struct BatchContent<'a> {
     pub bytes: &'a [u8],
     pub record_count: i64,
@@ -25,44 +25,41 @@ pub(super) struct BatchContent<'a> {
     pub producer: Option<ProducerBatch>,
 }
 
-/// Who appends, and under which terms.
+/// The parameters of an append.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendContext {
-    /// The leader epoch that the caller acts under; written into the batch.
+    /// The caller's leader epoch, which is written into the batch.
     pub leader_epoch: LeaderEpoch,
-    /// What LogAppendTime stamps batches with.
+    /// The timestamp for topics with LogAppendTime.
     pub now_ms: WallClockMs,
-    /// Only batches of clients have their sequence numbers checked, and only coordinators end transactions. A batch of [`Origin::Replication`] comes from another
-    /// cluster, whose time on it stays.
+    /// Sequence numbers are checked only for clients, and only coordinators end transactions. An
+    /// [`Origin::Replication`] batch comes from another cluster and keeps its timestamp.
     pub origin: Origin,
-    /// The protocol's version that a transactional batch or a marker follows (KIP-890): from 2 on each transaction has its own epoch. 0 if that is not known, or
-    /// of no interest.
+    /// The transaction protocol version of a transactional batch or marker, or 0 if unknown or irrelevant.
+    /// From version 2 on, each transaction has its own epoch (KIP-890).
     pub transaction_version: i16,
 }
 
-/// Where a batch went.
+/// The result of a successful append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendOutcome {
-    /// Offset of its first record.
     pub base_offset: Offset,
-    /// Offset of its last record.
     pub last_offset: Offset,
-    /// The time that the broker stamped it with; -1 unless the topic uses LogAppendTime. Milliseconds.
+    /// -1 unless the topic uses LogAppendTime.
     pub log_append_time_ms: i64,
-    /// The first offset of the log.
     pub log_start_offset: Offset,
-    /// The batch was there already: the offsets are those that it got the first time.
+    /// Whether the batch was a duplicate. If so, the offsets are those of the original.
     pub duplicate: bool,
     /// The batch is durable when this commit is.
     pub commit: CommitSeq,
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Appends one validated batch: assigns its offsets, leader epoch and append time in the journal's copy of it. Nothing is durable until
-    /// the returned commit is. `batch` is what `validated` was made from.
+    /// Appends a validated batch, and sets its offsets, leader epoch and append time in the journal's copy.
+    /// The batch is durable once the returned commit is. `validated` must describe `batch`.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing has been appended then.
+    /// See [`AppendError`]. Nothing is appended on error.
     pub fn append(
         &self,
         batch: &[u8],
@@ -77,9 +74,11 @@ impl<D: Disk> PartitionLog<D> {
         if let Ok(Some(duplicate)) = sequence {
             return Ok(duplicate);
         }
-        // Who has been refused for want of space does not hear of a gap, which the refused batch has left: librdkafka would take another producer id then, and send
-        // also those batches again that are appended and wait for their answer.
-        // A marker may use the reserve in any log: without it, the transaction would stay open.
+        // Report low space before a sequence gap, which an earlier rejected batch may have caused. On a gap,
+        // librdkafka takes a new producer id and also resends batches that are appended but not yet
+        // acknowledged.
+        //
+        // A marker may use the reserved space in any log, because the transaction would otherwise stay open.
         shared.check_writable(state.config.uses_reserve || validated.is_control)?;
         sequence?;
         if kind.is_some() && context.origin == Origin::Client {
@@ -155,7 +154,7 @@ impl<D: Disk> PartitionLog<D> {
     }
 }
 
-/// What a batch is for its producer, if it has one.
+/// The batch's role for its producer, or `None` if it has no producer id.
 fn kind_of(batch: &[u8], validated: &ValidatedBatch) -> Option<BatchKind> {
     if !validated.has_producer_id() {
         return None;
@@ -167,7 +166,7 @@ fn kind_of(batch: &[u8], validated: &ValidatedBatch) -> Option<BatchKind> {
     }
 }
 
-/// Compares a batch with what is known of its producer. Answers a repetition.
+/// Validates a batch against the producer state. Returns the original's outcome for a duplicate.
 fn check_producer(
     state: &LogState,
     validated: &ValidatedBatch,
@@ -191,7 +190,7 @@ fn check_producer(
     }
 }
 
-/// Compares a client's batch with what its producer sent before.
+/// Validates the producer epoch and sequence number of a client batch.
 fn check_sequence(
     state: &LogState,
     validated: &ValidatedBatch,
@@ -205,7 +204,8 @@ fn check_sequence(
             true => Err(AppendError::InvalidTransactionState { producer_id }),
             false => Ok(None),
         },
-        // With an epoch for each transaction the first batch of one is known by its sequence number, also where nothing else is known.
+        // With an epoch per transaction, a transaction must start at sequence 0, even if the producer is
+        // unknown.
         SequenceCheck::Append
             if sequence != 0
                 && context.transaction_version >= EPOCH_PER_TRANSACTION
@@ -227,7 +227,7 @@ fn check_sequence(
     }
 }
 
-/// Compares a marker with what is known of its producer and of the coordinator.
+/// Validates the producer epoch and coordinator epoch of a transaction marker.
 fn check_end(
     state: &LogState,
     validated: &ValidatedBatch,
@@ -237,7 +237,8 @@ fn check_end(
     let (producer_id, offered) = (ProducerId(validated.producer_id), validated.producer_epoch);
     let known = state.producers.get(producer_id);
     if state.config.is_mirror && !state.has_open_transaction(producer_id) {
-        // A transaction whose every batch was refused here: a marker would take an offset that a record of the original has.
+        // All batches of this transaction were rejected. A marker would take an offset that belongs to a
+        // record of the source cluster.
         let last_offset = Offset(state.log_end.0 - 1);
         return Ok(Some(repetition(state, (last_offset, last_offset), context.now_ms.0)));
     }
@@ -263,7 +264,7 @@ fn check_end(
     }
 }
 
-/// The answer for what the log has already.
+/// The outcome for a batch that is already in the log.
 fn repetition(
     state: &LogState,
     (base_offset, last_offset): (Offset, Offset),
@@ -278,13 +279,14 @@ fn repetition(
         },
         log_start_offset: state.visible_start(),
         duplicate: true,
-        // The original may still be on its way to the disk; the log's last commit is not before its.
+        // The original may not be durable yet. The log's last commit covers it.
         commit: CommitSeq(state.last_commit),
     }
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Puts a batch whose place is decided into the journal or straight into its segment, and notes it. `patch` may edit the copy.
+    /// Adds a batch with assigned offsets to the journal, or directly to its segment, and updates the log
+    /// state. `patch` may edit the copy.
     pub(super) fn place(
         &self,
         state: &mut LogState,
@@ -298,8 +300,9 @@ impl<D: Disk> LogInner<D> {
         let now = (now_ms, shared.now_ms.get());
         let durability = state.appending(batch.record_count, at_least, synced, now);
         let BatchContent { bytes, max_timestamp, producer, .. } = batch;
-        // What goes straight to the segment is synced there, whatever the topic asks for. Markers are: a transaction whose coordinator has forgotten it would stay open
-        // for ever if its marker were lost.
+        // Direct segment writes are always synced, regardless of the topic's durability. So are markers: if
+        // one were lost after the coordinator has completed the transaction, that transaction would stay open
+        // forever.
         let needs_segment = bytes.len() as u64 > shared.journal.payload_bytes_max();
         let is_marker = producer.as_ref().is_some_and(ProducerBatch::is_marker);
         let durability = if needs_segment || is_marker { Durability::Sync } else { durability };
@@ -357,7 +360,7 @@ impl<D: Disk> LogInner<D> {
 }
 
 impl LogState {
-    /// Whether anything may be appended.
+    /// Fails unless the log accepts appends.
     pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
         match &self.availability {
             Availability::Online if self.is_sealed => Err(AppendError::Deleted),

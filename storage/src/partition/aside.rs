@@ -1,8 +1,9 @@
-//! A log, set aside while it is dropped and copied again.
+//! The stash: a copy of a log that is kept while the log is dropped and replicated again.
 //!
-//! Each segment and transaction index gets a hard link whose name ends in `.aside`. The file `<end offset>.<leader epoch>.aside` says that
-//! the set is complete: it is created last and removed first. It holds a checkpoint record of the log, followed by its CRC-32C as a
-//! little-endian u32. Older releases ignore these files.
+//! Each segment and transaction index gets a hard link whose name ends in `.aside`. The marker file
+//! `<end offset>.<leader epoch>.aside` indicates that the stash is complete: it is created last and removed
+//! first. It holds a checkpoint record of the log, followed by its CRC-32C as a little-endian u32. Older
+//! releases ignore these files.
 
 use crate::{
     disk::{Disk, DiskFile, OpenMode, remove_slowly},
@@ -21,12 +22,12 @@ use crate::{
 
 const ENDING: &str = ".aside";
 
-/// A log that was set aside.
+/// A summary of a stashed log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aside {
-    /// Its log end offset.
+    /// The log end offset of the stashed log.
     pub end: Offset,
-    /// The partition's leader epoch when it was set aside.
+    /// The partition's leader epoch when the stash was created.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -41,12 +42,12 @@ impl Aside {
     }
 }
 
-/// A link, the marker, or a marker that was being written.
+/// Whether `name` is a stashed link, the marker, or a partially written marker.
 fn is_aside_file(name: &str) -> bool {
     name.strip_suffix(".tmp").unwrap_or(name).ends_with(ENDING)
 }
 
-/// What a log that was set aside consists of.
+/// The checkpoint and segments of a stashed log.
 pub(super) struct FormerLog {
     pub checkpoint: PartitionCheckpoint,
     /// Never empty.
@@ -54,12 +55,12 @@ pub(super) struct FormerLog {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The log that is set aside, if any.
     pub fn aside(&self) -> Option<Aside> {
         self.inner.state.borrow().aside
     }
 
-    /// Sets the log aside, durably, unless a longer one was set aside earlier. The caller keeps appends away.
+    /// Stashes the log durably, unless an existing stash reaches at least as far. The caller must prevent
+    /// concurrent appends.
     ///
     /// # Errors
     /// See [`ReadError`]. The log is unchanged in any case.
@@ -90,7 +91,7 @@ impl<D: Disk> PartitionLog<D> {
         Ok(())
     }
 
-    /// Deletes the log that is set aside, after any restore that is in progress.
+    /// Deletes the stash, after waiting for any restore in progress.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -104,7 +105,8 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Links the files of `segments` that end in `from` to names that end in `to`, durably. No transaction index is ever without its segment.
+    /// Durably hard-links the files of `segments` that end in `from` to names that end in `to`. A transaction
+    /// index never exists without its segment.
     async fn link_segments(
         &self,
         segments: &[SegmentMeta],
@@ -122,7 +124,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Reads what is set aside. Its log start offset is at least the current one.
+    /// Loads the stash. Its log start offset is raised to the current one.
     pub(super) async fn load_aside(&self) -> Result<Option<FormerLog>, StorageError> {
         let Some(aside) = self.state.borrow().aside else { return Ok(None) };
         let path = self.directory().join(aside.marker_name());
@@ -150,7 +152,7 @@ impl<D: Disk> LogInner<D> {
         Ok(Some(FormerLog { checkpoint, segments }))
     }
 
-    /// Makes the files of the former log those of this one, which has none.
+    /// Links the stashed files back into this log, which must have no segment files.
     pub(super) async fn link_back(&self, former: &FormerLog) -> Result<(), StorageError> {
         self.link_segments(&former.segments, ENDING, "").await
     }
@@ -176,7 +178,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// At startup: finds the marker among the directory's `names`, or removes an incomplete set.
+    /// Finds the marker among the directory's `names` at startup, or removes an incomplete stash.
     pub(super) async fn recover_aside(
         &self,
         mut names: impl Iterator<Item = &str> + Clone,

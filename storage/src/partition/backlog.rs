@@ -1,11 +1,12 @@
-//! Whether a log is busy: whether it usually has enough data waiting for the disk to justify a synced write of its own. Pure.
+//! Detects busy logs: those whose average backlog justifies a synced write of their own. No I/O.
 
-/// A batch must have this fraction of the threshold, on average: each one costs a buffer and a journal entry on either path.
+/// The average batch must be at least the threshold divided by this, because each batch costs a buffer and a
+/// journal entry on either path.
 const BATCHES_PER_THRESHOLD_MAX: u64 = 8;
-/// The moving averages weigh a new sample with the inverse of this.
+/// The moving averages give a new sample a weight of `1 / SMOOTHING`.
 const SMOOTHING: u64 = 8;
 
-/// The data that a log has appended and that is not durable yet.
+/// Tracks the bytes of a log that are appended but not yet durable.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Backlog {
     pub bytes: u64,
@@ -37,7 +38,8 @@ mod tests {
 
     const THRESHOLD: u64 = 24 << 10;
 
-    /// Appends 100 batches, of which `in_flight` are not durable at a time. Returns the last verdict.
+    /// Appends 100 batches, with `in_flight` of them not durable at a time. Returns whether the log ends up
+    /// busy.
     fn run(backlog: &mut Backlog, batch_bytes: u64, in_flight: u64) -> bool {
         backlog.bytes = batch_bytes * (in_flight - 1);
         (0..100).fold(false, |_, _| backlog.sample(batch_bytes, THRESHOLD))

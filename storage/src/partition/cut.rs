@@ -1,4 +1,4 @@
-//! Keeps a log's records as they are at a restore point, until they are saved.
+//! Pins a log's records at a restore point until they are uploaded.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,16 +8,17 @@ use super::state::LogFields;
 use crate::Offset;
 use crate::disk::Disk;
 
-/// While it lives, no compaction of the log begins, and no chunk gets a record or an outcome from beyond it.
+/// A log's position in a restore point. Until it is dropped, no compaction of the log starts, and no chunk
+/// includes a later record or transaction outcome.
 #[derive(Debug)]
 pub struct Cut {
-    /// The high watermark at the time.
+    /// The high watermark when the cut was taken.
     pub end: Offset,
     upload_limit: Rc<Cell<Offset>>,
 }
 
 impl Cut {
-    /// No further chunks, so that what the manifest lacks stays on the disk.
+    /// Stops chunk uploads, so that the records missing from the manifest stay on local disk.
     pub fn stop_uploads(&self) {
         self.upload_limit.set(Offset::ZERO);
     }
@@ -31,7 +32,7 @@ impl LogFields {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Cuts the log at its high watermark.
+    /// Takes a cut at the high watermark.
     pub fn cut(&self) -> Cut {
         let mut state = self.inner.state.borrow_mut();
         let upload_limit = Rc::new(Cell::new(state.last_stable_offset()));
@@ -39,12 +40,13 @@ impl<D: Disk> PartitionLog<D> {
         Cut { end: state.high_watermark, upload_limit }
     }
 
-    /// Whether it has a [`Cut`].
+    /// Whether the log has a [`Cut`].
     pub fn is_cut(&self) -> bool {
         self.inner.state.borrow().upload_limit().is_some()
     }
 
-    /// Since the first cut of this leadership, compaction and repairs have used or changed no record from this offset on.
+    /// Compaction and repair have not used or changed any record from this offset on, since the first cut of
+    /// this leadership.
     pub fn rewritten_below(&self) -> Offset {
         self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.rewritten_below)
     }

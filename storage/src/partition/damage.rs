@@ -1,9 +1,9 @@
-//! What is known about the damage of a log, and what makes a stored batch intact.
+//! Damage tracking for a log, and the validation of stored batches.
 //!
-//! A segment in which a read or a startup finds something wrong is marked *corrupt*. [Repair](super::repair) rewrites it from its
-//! intact batches and those of other replicas, and notes as *missing* the offsets that nobody had. The log keeps its end, epochs and
-//! producers throughout, so it still replicates. A log whose journal entries cannot be replayed is *incomplete* instead: nobody knows
-//! where it ended.
+//! A segment that fails validation during a read or at startup is marked *corrupt*. [Repair](super::repair)
+//! rewrites it from its intact batches and those of other replicas, and records the offsets that no replica
+//! had as *missing*. The log keeps its end offset, epochs and producers throughout, so replication continues.
+//! A log whose journal entries cannot be replayed is *incomplete* instead: its end offset is unknown.
 
 use crate::{
     disk::Disk,
@@ -21,7 +21,7 @@ use crate::{
 use protocol::records::BatchView;
 use std::{ops::Range, rc::Rc};
 
-/// The last check of a batch's header.
+/// The error of the last header check. It implies that the other header checks passed.
 pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
 
 /// The part of a log's damage that does not belong to one segment.
@@ -29,8 +29,8 @@ pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
 pub(crate) struct Damage {
     /// Offsets whose records this replica has lost. Sorted, disjoint and not adjacent.
     pub missing: Vec<Range<Offset>>,
-    /// The log is compacted and has taken records from another replica, which may have kept or removed other tombstones. The segments
-    /// below this offset are to be replaced with the leader's.
+    /// The segments below this offset must be replaced with the leader's. Set when a compacted log has taken
+    /// records from another replica, which may have retained or removed different tombstones.
     pub mixed_below: Offset,
     /// Acknowledged records may have followed the end of the log.
     pub is_incomplete: bool,
@@ -63,14 +63,14 @@ impl Damage {
         overlaps.filter(|overlap| !overlap.is_empty())
     }
 
-    /// What is left of it when the log keeps only these offsets.
+    /// Returns the damage that remains if the log keeps only the offsets in `range`.
     pub fn keeping(&self, range: Range<Offset>) -> Damage {
         let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
         Damage { missing: self.within(range).collect(), mixed_below, ..*self }
     }
 }
 
-/// How a log is damaged, for replication and for operators.
+/// A summary of a log's damage, for replication and for operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogDamage {
     /// Offsets whose records this replica has lost.
@@ -97,12 +97,12 @@ impl LogFields {
         self.corrupt_segments > 0 || self.has_unrecorded_repair
     }
 
-    /// Whether a log that cannot be opened may be set aside and replicated again.
+    /// Whether a log that cannot be opened may be quarantined and replicated again.
     pub fn can_start_over(&self) -> bool {
         self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
     }
 
-    /// Each segment with the offsets that belong to it.
+    /// Iterates over the segments and their offset ranges.
     pub fn segment_ranges(&self) -> impl Iterator<Item = (SegmentMeta, Range<Offset>)> {
         let ends = self.segments.iter().skip(1).map(|next| next.base_offset).chain([self.written_end]);
         self.segments.iter().zip(ends).map(|(segment, end)| (*segment, segment.base_offset..end))
@@ -118,7 +118,7 @@ impl LogFields {
         }
     }
 
-    /// Why clients can neither read nor append, if the log is incomplete.
+    /// The reason to reject client reads and appends, if the log is incomplete.
     pub fn incompleteness(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());
@@ -129,7 +129,7 @@ impl LogFields {
         self.damage.is_incomplete.then(why)
     }
 
-    /// Whether the log may have no batch between these offsets.
+    /// Whether the absence of batches in `gap` is expected.
     pub fn allows_gap(&self, gap: Range<Offset>) -> bool {
         gap.is_empty()
             || gap.end <= self.gaps_below
@@ -137,8 +137,9 @@ impl LogFields {
                 == Some(gap.start.max(self.gaps_below)..gap.end)
     }
 
-    /// Checks a batch of a segment, including the header fields that its checksum does not cover. `previous_end` is where the batch
-    /// before it ended, if known, and `following` is what comes after it in the file, as far as that was read.
+    /// Validates a stored batch, including the header fields that its checksum does not cover. `previous_end`
+    /// is the end offset of the previous batch, if known. `following` holds the subsequent bytes that have
+    /// been read.
     pub fn check_batch(
         &self,
         batch: &BatchView<'_>,
@@ -168,7 +169,7 @@ impl LogFields {
             return Err("the batch has wrong offsets");
         };
         if base < self.gaps_below {
-            // Here only the next batch can show that this one's offset has grown.
+            // Where gaps are allowed, only the next batch can reveal a base offset that is too high.
             let next = following.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
             if next.is_some_and(|next| next >= previous_end.0 && next < end.0) {
                 return Err("the batch overlaps the next one");
@@ -186,7 +187,7 @@ impl LogFields {
         Ok(())
     }
 
-    /// The rest of it.
+    /// The part of `check_batch` that verifies the CRC.
     pub fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), &'static str> {
         if self.config.planted.has(PlantedBug::ChecksumNotVerified) {
             return Ok(());
@@ -196,12 +197,11 @@ impl LogFields {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Whether [`damage`](Self::damage) has anything to tell.
+    /// Whether the log has any [`damage`](Self::damage).
     pub fn is_damaged(&self) -> bool {
         self.inner.state.borrow().is_damaged()
     }
 
-    /// How the log is damaged.
     pub fn damage(&self) -> LogDamage {
         let state = self.inner.state.borrow();
         LogDamage {
@@ -218,7 +218,8 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Marks the segment as corrupt that `error` says is damaged, unreadable or gone. The caller knows that the log still has that file.
+    /// Marks a segment as corrupt if `error` reports its file as damaged, unreadable or missing. The file
+    /// must still belong to the log.
     pub(crate) fn note_read_error(&self, error: &ReadError) {
         let path = match error {
             ReadError::Storage(StorageError::Corrupt { path, .. }) => path,
@@ -235,7 +236,7 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Marks a segment as corrupt, and has it repaired.
+    /// Marks a segment as corrupt and triggers its repair.
     pub(crate) fn mark_corrupt(&self, base_offset: Offset, why: &dyn std::fmt::Display) {
         let mut state = self.state.borrow_mut();
         let found = state.segment_ranges().find(|(segment, _)| segment.base_offset == base_offset);

@@ -1,9 +1,9 @@
-//! The files that damage leaves in a partition's directory, and how a replica gives up on lost records.
+//! Quarantined and salvaged files in a partition directory, and the acceptance of data loss.
 //!
 //! | name | contents | removed |
 //! |---|---|---|
-//! | `<offset>.salvaged` | batches from the journal that the log could not take | when a start has replayed them |
-//! | `*.damaged` | a file as it was before a repair | when the replica is whole and in sync again |
+//! | `<offset>.salvaged` | journal batches that could not be appended to the log | after recovery has replayed them |
+//! | `*.damaged` | a file as it was before a repair | when the replica is repaired and in sync again |
 //! | `*.lost` | the same, after an accepted loss or an unclean election; salvaged batches whose offsets were reused | by the operator |
 
 use crate::{
@@ -34,7 +34,7 @@ const LOST_ENDING: &str = ".lost";
 /// How many versions of one segment are kept.
 const KEPT_VERSIONS_MAX: usize = 16;
 
-/// Whether a file holds batches from the journal.
+/// Whether a file holds batches salvaged from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
     parse_file_name(name).is_some_and(|(_, suffix)| suffix == SALVAGED_SUFFIX)
 }
@@ -46,7 +46,7 @@ fn with_ending(path: &Path, ending: &str) -> PathBuf {
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Changes what is known about a log's damage, durably.
+    /// Applies `change` to a log's damage state and writes a checkpoint.
     pub(crate) async fn checkpoint_log(
         &self,
         log: &Rc<LogInner<D>>,
@@ -54,7 +54,7 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<(), ReadError> {
         let _lock = self.shared.maintenance.lock().await;
         match self.shared.check_writable(true) {
-            // Checkpoints are what the last of the reserve is for.
+            // Checkpoints may use the last of the reserved space.
             Ok(()) | Err(StorageError::LowSpace { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -69,7 +69,8 @@ impl<D: Disk> ShardStore<D> {
         Ok(())
     }
 
-    /// The controller no longer counts on an incomplete log, so it can catch up like any replica that is behind.
+    /// Clears the incomplete flag once the controller no longer relies on the log, so that it can catch up
+    /// like any lagging replica.
     ///
     /// # Errors
     /// The log is not available, or the disk is full.
@@ -79,7 +80,7 @@ impl<D: Disk> ShardStore<D> {
             .await
     }
 
-    /// Gives up on the missing records within `lost`, which become a gap in the log.
+    /// Accepts the loss of the missing records within `lost`, which become a gap in the log.
     ///
     /// # Errors
     /// As [`resume_incomplete`](Self::resume_incomplete).
@@ -88,7 +89,8 @@ impl<D: Disk> ShardStore<D> {
         self.checkpoint_log(&log.inner, |state| state.loss_accepted(lost)).await
     }
 
-    /// Gives up on what an incomplete log lacks, and appends the later batches that were salvaged. For a partition's only replica.
+    /// Accepts the loss of an incomplete log's end, and appends the later salvaged batches. Used for a
+    /// partition's only replica.
     ///
     /// # Errors
     /// As [`resume_incomplete`](Self::resume_incomplete).
@@ -129,7 +131,7 @@ impl<D: Disk> PartitionLog<D> {
         Ok(batches.map(|batch| Offset(batch.base_offset())).find(|base| *base >= end))
     }
 
-    /// Deletes the files that were set aside for a repair, unless the log is damaged.
+    /// Deletes the files that were quarantined for a repair, unless the log is damaged.
     ///
     /// # Errors
     /// The log is not available, or the disk fails.
@@ -138,7 +140,7 @@ impl<D: Disk> PartitionLog<D> {
         let _lock = log.shared.maintenance.lock().await;
         log.state.borrow().check_available()?;
         for path in log.files_named(|name| name.ends_with(DAMAGED_ENDING)).await? {
-            // Damage may have been found since the caller looked.
+            // Damage may have been found since the caller checked.
             if log.state.borrow().is_damaged() {
                 return Ok(());
             }
@@ -148,7 +150,7 @@ impl<D: Disk> PartitionLog<D> {
         Ok(())
     }
 
-    /// Renames those files to `*.lost` instead, because they may have records that no log has.
+    /// Renames the quarantined files to `*.lost`, because they may hold records that no replica has.
     ///
     /// # Errors
     /// The log is not available, or the disk fails.
@@ -185,7 +187,7 @@ impl<D: Disk> LogInner<D> {
             .collect())
     }
 
-    /// Renames files, durably.
+    /// Durably appends `suffix` to the names of the matching files.
     pub(crate) async fn add_ending(
         &self,
         is_wanted: impl Fn(&str) -> bool,
@@ -194,7 +196,7 @@ impl<D: Disk> LogInner<D> {
         let paths = self.files_named(is_wanted).await?;
         for path in &paths {
             let mut target = with_ending(path, ending);
-            // A file that was set aside earlier may have other records.
+            // Do not overwrite a previously quarantined file, which may hold other records.
             for number in 1_u64.. {
                 if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
                     break;
@@ -210,7 +212,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Keeps files of salvaged batches for the operator only, because the log has other batches at their offsets.
+    /// Renames salvaged files to `*.lost` for the operator, because the log has other batches at their
+    /// offsets.
     pub(crate) async fn set_aside_salvaged(
         &self,
         is_wanted: impl Fn(&str) -> bool,
@@ -219,7 +222,7 @@ impl<D: Disk> LogInner<D> {
         self.add_ending(is_wanted, LOST_ENDING).await
     }
 
-    /// The files of batches from the journal, in order, with their contents.
+    /// Returns the paths and contents of the salvaged files, in order.
     pub(crate) async fn read_salvaged(&self) -> Result<Vec<(PathBuf, Bytes)>, StorageError> {
         let mut files = Vec::new();
         for path in self.files_named(is_salvaged).await? {
@@ -232,7 +235,8 @@ impl<D: Disk> LogInner<D> {
         Ok(files)
     }
 
-    /// Gives a segment's file a second name, so that it outlives its replacement. Earlier files that were kept stay.
+    /// Hard-links a segment file under a quarantine name, so that it survives being replaced. Earlier
+    /// quarantined versions are kept.
     pub(crate) async fn keep_as(&self, base_offset: Offset, ending: &str) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         self.state.borrow_mut().damaged_files_changed(true);
@@ -252,7 +256,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Keeps the active segment's file as it is, and gives the log a copy of the part that it knows.
+    /// Quarantines the active segment's file unchanged, and replaces it with a copy of its first `size`
+    /// bytes.
     pub(super) async fn part_from_untrimmed(
         &self,
         base_offset: Offset,
@@ -264,7 +269,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Creates the partition's directory and its metadata file, durably, whatever is left of them.
+    /// Durably recreates the partition directory, if necessary, and its metadata file.
     pub(crate) async fn restore_directory(&self) -> Result<(), StorageError> {
         let (disk, directory) = (&self.shared.disk, self.directory());
         tracing::warn!(path = %directory.join(METADATA_FILE).display(), "the file is missing or invalid; writing it again");
@@ -274,7 +279,7 @@ impl<D: Disk> LogInner<D> {
         Ok(disk.sync_dir(&directory).await?)
     }
 
-    /// Creates an empty file for a segment whose file is gone, durably.
+    /// Durably creates an empty file for a segment whose file is missing.
     pub(super) async fn restore_file(&self, base_offset: Offset) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         match disk.open(&path, OpenMode::READ).await {

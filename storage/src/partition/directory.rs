@@ -1,4 +1,5 @@
-//! The directory of a partition: whose it is (`partition.metadata`, Kafka's text format), and how it goes away.
+//! The partition directory: its `partition.metadata` file (in Kafka's text format), file helpers, and
+//! deletion.
 
 use crate::{
     disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, NameStep, OpenMode, block_align, remove_slowly},
@@ -13,13 +14,14 @@ use std::{
 };
 use uuid::Uuid;
 
-/// Size of one write. Bytes.
+/// The size of one write.
 const WRITE_BYTES: usize = 256 << 10;
 pub(crate) const METADATA_FILE: &str = "partition.metadata";
-/// Ending of a directory whose partition was deleted and whose files are being removed.
+/// The suffix of a deleted partition's directory while its files are being removed.
 pub(crate) const DELETED_SUFFIX: &str = "-delete";
 
-/// Writes the metadata file. Its name is durable after the next sync of the directory, which the caller needs for the first segment anyway.
+/// Writes the metadata file. Its name is durable after the next sync of the directory, which the caller needs
+/// for the first segment anyway.
 pub(crate) async fn write_metadata<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -28,7 +30,8 @@ pub(crate) async fn write_metadata<D: Disk>(
     replace_file(disk, &directory.join(METADATA_FILE), metadata_text(topic_id).as_bytes()).await
 }
 
-/// Creates the directory, and the metadata file beside its name; [`naming`] gives it that when it has become durable.
+/// The steps that create the directory and a temporary metadata file. [`metadata_rename_step`] must follow
+/// once they are durable.
 pub(crate) fn preparation(directory: &Path, topic_id: Uuid) -> [NameStep; 2] {
     let beside = temporary_name(&directory.join(METADATA_FILE));
     [
@@ -37,20 +40,20 @@ pub(crate) fn preparation(directory: &Path, topic_id: Uuid) -> [NameStep; 2] {
     ]
 }
 
-/// Gives the metadata file its name.
+/// The step that gives the temporary metadata file its final name.
 pub(crate) fn naming(directory: &Path) -> NameStep {
     let to = directory.join(METADATA_FILE);
     NameStep::Rename { from: temporary_name(&to), to }
 }
 
-/// Writes a whole file durably: beside, synced, then renamed.
+/// Writes a file atomically and durably, by syncing and renaming a temporary file.
 pub(crate) async fn write_file<D: Disk>(disk: &D, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     replace_file(disk, path, bytes).await?;
     disk.sync_dir(path.parent().expect("a file has a directory")).await?;
     Ok(())
 }
 
-/// As [`write_file`], but the name is not durable yet.
+/// Like [`write_file`], but does not sync the directory.
 async fn replace_file<D: Disk>(disk: &D, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     let temporary = temporary_name(path);
     let file = disk.open(&temporary, OpenMode::CREATE).await?;
@@ -103,7 +106,7 @@ pub(crate) fn parse_metadata(bytes: &[u8]) -> Option<Uuid> {
     parse_uuid_text(lines.next()?.strip_prefix("topic_id: ")?)
 }
 
-/// Removes the files of a segment, those that there are.
+/// Removes the files of a segment, ignoring missing ones.
 pub(crate) async fn remove_segment<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -115,7 +118,7 @@ pub(crate) async fn remove_segment<D: Disk>(
     index.and(aborted.and(or_gone(log)).map_err(StorageError::from))
 }
 
-/// Removes the index files of a segment, those that there are.
+/// Removes the offset and time indexes of a segment, ignoring missing ones.
 pub(crate) async fn remove_index<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -127,8 +130,8 @@ pub(crate) async fn remove_index<D: Disk>(
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Puts a copy of a segment's first `bytes` bytes in the place of its file, durably, and removes its index files. A backup made of hard links goes on holding the
-    /// file as it was.
+    /// Durably replaces a segment file with a copy of its first `bytes` bytes, and removes its indexes. A
+    /// hard-link backup keeps the original file.
     pub(crate) async fn copy_segment(&self, base_offset: Offset, bytes: u64) -> Result<(), StorageError> {
         remove_index(&self.shared.disk, &self.directory(), base_offset).await?;
         self.copy_segment_as(base_offset, bytes, "log").await
@@ -143,7 +146,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), StorageError> {
         let (disk, directory) = (&self.shared.disk, &self.directory());
         let path = directory.join(file_name(base_offset, "log"));
-        // Until it has its name nobody wants it.
+        // With this suffix, recovery removes an unfinished copy.
         let copy = directory.join(file_name(base_offset, &format!("log.copy{DELETED_ENDING}")));
         let from = self.open_uncached(base_offset).await?;
         let to = disk.open(&copy, OpenMode::CREATE).await?;
@@ -171,7 +174,7 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-/// What is not there need not be removed.
+/// Treats a missing file as successfully removed.
 pub(crate) fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
     match removed {
         Err(error) if error.is_not_found() => Ok(()),
@@ -179,8 +182,8 @@ pub(crate) fn or_gone(removed: DiskResult<()>) -> DiskResult<()> {
     }
 }
 
-/// Moves a partition's directory out of the way of a new partition of the same name, durably, and removes it. A directory of
-/// another topic stays.
+/// Renames a partition directory durably, which frees its name for a new partition, and then removes it. Does
+/// nothing if it belongs to another topic.
 pub(crate) async fn remove_directory<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -196,7 +199,7 @@ pub(crate) async fn remove_directory<D: Disk>(
     let excess = (name.len() + suffix.len()).saturating_sub(libc::NAME_MAX as usize);
     let doomed = parent.join(format!("{}{suffix}", name.get(excess..).unwrap_or_default()));
     let moved = match disk.rename(directory, &doomed).await {
-        // An earlier life of the partition is still being given back.
+        // An earlier incarnation of the partition is still being deleted in the background.
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
             remove_now(disk, &doomed).await?;
             disk.rename(directory, &doomed).await
@@ -218,14 +221,15 @@ pub(crate) async fn remove_directory<D: Disk>(
     Ok(())
 }
 
-/// Removes a directory with its files, although somebody else may be at it too.
+/// Removes a directory and its files immediately. Tolerates a concurrent removal.
 async fn remove_now<D: Disk>(disk: &D, doomed: &Path) -> Result<(), StorageError> {
     let found = |outcome: DiskResult<()>| match outcome {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     };
     let mut entries = disk.list(doomed).await?;
-    // Oldest segments first: what an interruption leaves is a log without holes that still names its topic.
+    // Remove the oldest segments first and the metadata last, so that an interruption leaves a contiguous log
+    // with a topic id.
     entries.sort_by_cached_key(|entry| (entry.name == METADATA_FILE, entry.name.clone()));
     for entry in entries {
         found(disk.remove(&doomed.join(&entry.name)).await)?;
@@ -234,7 +238,7 @@ async fn remove_now<D: Disk>(disk: &D, doomed: &Path) -> Result<(), StorageError
     Ok(())
 }
 
-/// `<name>.<32 hex digits>-delete`.
+/// Whether `name` has the form `<name>.<32 hex digits>-delete`.
 pub(crate) fn is_doomed_name(name: &str) -> bool {
     let Some((_, id)) = name.strip_suffix(DELETED_SUFFIX).and_then(|n| n.rsplit_once('.')) else {
         return false;

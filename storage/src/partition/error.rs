@@ -1,4 +1,4 @@
-//! Why a log refuses an append or a read, and what to tell the client.
+//! Append and read errors, and their Kafka error codes.
 
 use crate::{
     error::{JournalError, StorageError},
@@ -10,32 +10,29 @@ use std::rc::Rc;
 /// Why a batch was not appended.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
-    /// The partition is being deleted, or is gone.
+    /// The partition is deleted or being deleted.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition's data is damaged; it accepts nothing until somebody has looked at it.
+    /// The partition is damaged, and rejects appends until it is repaired.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
-    /// The log is being truncated: it follows another leader.
+    /// The log is being truncated to follow a new leader.
     #[error("the log is being truncated")]
     BeingTruncated,
     /// A leader's batch does not continue the log, or is damaged.
     #[error("cannot append a batch from the leader: {0}")]
     Unfit(&'static str),
-    /// The caller acts under an epoch that is older than the log's.
+    /// The caller's leader epoch is older than the log's.
     #[error("leader epoch {offered} is older than {current}")]
     StaleLeaderEpoch {
-        /// What the caller has.
         offered: LeaderEpoch,
-        /// What the log has.
         current: LeaderEpoch,
     },
     /// The batch does not fit into a segment.
     #[error("a batch of {size} bytes exceeds segment.bytes = {segment_bytes}")]
     LargerThanSegment {
-        /// The batch. Bytes.
+        /// The batch size in bytes.
         size: usize,
-        /// The configuration. Bytes.
         segment_bytes: u64,
     },
     /// No journal file can hold the batch, and this log's batches all go through the journal.
@@ -43,49 +40,46 @@ pub enum AppendError {
         "a batch of {size} bytes exceeds the journal file capacity of {limit_bytes} bytes (journal_file_bytes)"
     )]
     LargerThanJournal {
-        /// The batch. Bytes.
+        /// The batch size in bytes.
         size: usize,
-        /// The most that one journal file can hold. Bytes.
+        /// The largest batch that fits in a journal file.
         limit_bytes: u64,
     },
-    /// The batch is to go straight to the segment because no journal file can hold it, and the segment has yet to be made ready. It is, soon: to be tried again.
+    /// The batch is too large for the journal, and its segment is still being prepared for a direct write.
+    /// Retriable.
     #[error("the segment is being prepared for a batch of {size} bytes")]
     SegmentNotReady {
-        /// The batch. Bytes.
+        /// The batch size in bytes.
         size: usize,
     },
     /// The batch does not continue its producer's sequence.
     #[error("out of order sequence number for producer {producer_id}: got {got}, expected {expected}")]
     OutOfOrderSequence {
-        /// The producer.
         producer_id: ProducerId,
         /// First sequence number of the batch.
         got: i32,
-        /// What would continue.
         expected: i32,
     },
-    /// The producer has been replaced by a newer incarnation of itself.
+    /// The producer was fenced by a newer epoch.
     #[error("epoch {offered} of producer {producer_id} is older than {current}")]
     InvalidProducerEpoch {
-        /// The producer.
         producer_id: ProducerId,
         /// The batch's epoch.
         offered: i16,
         /// The newest epoch.
         current: i16,
     },
-    /// A batch outside of transactions, of a producer that has an open one.
+    /// A producer with an open transaction sent a non-transactional batch.
     #[error("producer {producer_id} has an open transaction, but the batch is not part of it")]
     InvalidTransactionState {
-        /// The producer.
         producer_id: ProducerId,
     },
-    /// The producer is new to the partition, and the shard has no room for its state. Retriable.
+    /// The producer is new to the partition, and the shard has reached its limit on producer entries.
+    /// Retriable.
     #[error(
         "too many active producers: producer {producer_id} is rejected until others have been idle for five minutes; the limit of {limit} per core is derived from the `memory` setting"
     )]
     TooManyProducers {
-        /// The producer.
         producer_id: ProducerId,
         /// Producer entries that the shard keeps, over all of its partitions.
         limit: usize,
@@ -95,19 +89,19 @@ pub enum AppendError {
         "the topic is being migrated from another cluster and rejects produce requests until 'brokerctl migrate finish' is run"
     )]
     Mirror,
-    /// A marker of a transaction coordinator that has been replaced.
+    /// The marker comes from a fenced transaction coordinator.
     #[error(
         "transaction marker for producer {producer_id} has coordinator epoch {offered}, which is older than {current}"
     )]
     CoordinatorFenced {
-        /// The producer.
         producer_id: ProducerId,
         /// The marker's coordinator epoch.
         offered: i32,
-        /// That of the producer's last marker.
+        /// The coordinator epoch of the producer's last marker.
         current: i32,
     },
-    /// The store takes no data at present: low space, a failed disk, a migration, or the flusher is behind.
+    /// The store currently rejects appends because of low space, a failed disk, a migration, or a lagging
+    /// flusher.
     #[error(transparent)]
     NotWritable(#[from] StorageError),
 }
@@ -119,7 +113,6 @@ impl From<JournalError> for AppendError {
 }
 
 impl AppendError {
-    /// Kafka's error code for it.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -140,7 +133,7 @@ impl AppendError {
     }
 }
 
-/// Why a read or a look-up failed.
+/// Why a read or lookup failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// Below the log start offset, or above the log end offset.
@@ -148,14 +141,11 @@ pub enum ReadError {
         "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
     )]
     OffsetOutOfRange {
-        /// What was asked for.
         offset: Offset,
-        /// The first offset that can be read.
         log_start_offset: Offset,
-        /// The offset after the last.
         log_end_offset: Offset,
     },
-    /// The partition is being deleted, or is gone.
+    /// The partition is deleted or being deleted.
     #[error("the partition has been deleted")]
     Deleted,
     /// The partition's data is damaged.
@@ -166,15 +156,14 @@ pub enum ReadError {
         "the records at offsets {first} to {last} are missing from this replica; see 'brokerctl log repair'"
     )]
     Missing {
-        /// The first of them.
         first: Offset,
-        /// The last of them.
+        /// Inclusive.
         last: Offset,
     },
-    /// The records are in the bucket, and cannot be read at present.
+    /// The records are in tiered storage, and cannot be read right now.
     #[error(transparent)]
     Remote(#[from] crate::remote::RemoteError),
-    /// A file could not be read, or does not hold what it should.
+    /// A file is unreadable or corrupt.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -191,7 +180,6 @@ impl ReadError {
         matches!(self, Self::Missing { .. } | Self::Storage(StorageError::Corrupt { .. }))
     }
 
-    /// Kafka's error code for it.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,

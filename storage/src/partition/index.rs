@@ -1,10 +1,13 @@
-//! Sparse indexes of one segment: offset → file position, and timestamp → offset. Pure; the files' bytes are Kafka's.
+//! The sparse indexes of a segment, in Kafka's file formats: offset → file position, and timestamp → offset.
+//! No I/O.
 //!
-//! `.index`: 8-byte entries {relative offset i32, position i32}; `.timeindex`: 12-byte entries {timestamp i64, relative offset i32}, all
-//! big-endian and increasing (`OffsetIndex.java`, `TimeIndex.java`). An entry names a batch by its *last* offset, and `kafka-dump-log` insists on that.
+//! `.index` has 8-byte entries {relative offset i32, position i32}, and `.timeindex` has 12-byte entries
+//! {timestamp i64, relative offset i32}, all big-endian and increasing (`OffsetIndex.java`,
+//! `TimeIndex.java`). An entry identifies a batch by its *last* offset, which `kafka-dump-log` requires.
 //!
-//! Format version 1 of the data directory allows the batch's first offset as well: there are files with such entries, or with both kinds. Look-ups need not know which
-//! they meet: any offset of the batch leads a floor look-up to the start of a batch at or before the wanted one.
+//! Format version 1 of the data directory also allows the batch's first offset, and a file may mix both
+//! kinds. Lookups need not distinguish them: with any offset of a batch, a floor lookup finds the start of a
+//! batch at or before the target.
 
 use crate::types::Offset;
 use protocol::records::{BatchHeader, BatchView};
@@ -18,18 +21,18 @@ pub const TIME_ENTRY_BYTES: usize = 12;
 /// Offset of a batch relative to its segment's base, and its position in the segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetEntry {
-    /// Last offset of the batch, relative to the segment's base offset; or its first.
+    /// The batch's last offset (or first, in format version 1), relative to the segment's base offset.
     pub relative_offset: u32,
-    /// Where the batch starts in the segment file. Bytes.
+    /// The byte position of the batch in the segment file.
     pub position: u32,
 }
 
-/// The largest timestamp up to a batch, and the offset of the batch that brought it, relative to the segment's base.
+/// The largest timestamp up to some batch, and the offset of the batch that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeEntry {
-    /// Largest timestamp of the segment up to and including the batch. Milliseconds.
+    /// In milliseconds.
     pub timestamp: i64,
-    /// Last offset of the batch that holds it, relative to the segment's base offset; or its first.
+    /// The batch's last offset (or first, in format version 1), relative to the segment's base offset.
     pub relative_offset: u32,
 }
 
@@ -43,32 +46,33 @@ pub struct SegmentIndex {
     max_timestamp: Option<TimeEntry>,
 }
 
-/// What the index has to know about a batch.
+/// The properties of a batch that the index needs.
 #[derive(Debug, Clone, Copy)]
 pub struct IndexedBatch {
-    /// Offset of its last record, or of the last that it was created with.
+    /// The last offset in the batch header, which compaction preserves.
     pub last_offset: Offset,
-    /// Position in the segment file. Bytes.
+    /// The byte position in the segment file.
     pub position: u64,
-    /// Size of the batch. Bytes.
+    /// The batch size in bytes.
     pub size: u32,
-    /// Largest timestamp of its records, -1 if none. Milliseconds.
+    /// The largest record timestamp in milliseconds, or -1 if there is none.
     pub max_timestamp: i64,
 }
 
-/// Where a search for an offset leads.
+/// The result of an offset lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Near {
-    /// A batch at or before the wanted one begins here. Bytes.
+    /// The byte position of a batch at or before the target.
     pub position: u64,
-    /// The offset by which the index names it, for a check by [`names_batch`].
+    /// The offset in that batch's index entry, for validation with [`matches_entry`].
     pub named: Option<Offset>,
-    /// The same of the next batch that the index knows, if that is likely to be the wanted one: an entry says where a batch ends, not where it begins, but
-    /// between large batches there is nothing else. Saves reading the one before it.
+    /// The position and offset of the next index entry, if its batch is probably the target. An entry gives
+    /// only a batch's last offset, but consecutive large batches are all indexed. Trying it first avoids
+    /// reading the preceding batch.
     pub likely: Option<(u64, Offset)>,
 }
 
-/// From this distance on between two entries there is a large batch, with the default `index.interval.bytes`.
+/// With the default `index.interval.bytes`, entries at least this far apart imply a large batch.
 const LARGE_STEP_BYTES: u64 = 8192;
 
 /// The first offset of the batch that begins with `bytes`.
@@ -85,7 +89,7 @@ pub(crate) fn holds_offset(bytes: &[u8], offset: Offset) -> bool {
     })
 }
 
-/// Whether an index may name the batch that begins with `bytes` by this offset.
+/// Whether `offset` is a valid index entry offset for the batch that begins with `bytes`.
 pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
     BatchHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| {
         let first = header.base_offset.get();
@@ -94,7 +98,6 @@ pub fn names_batch(offset: Offset, bytes: &[u8]) -> bool {
 }
 
 impl IndexedBatch {
-    /// A batch that stands at `position`.
     pub fn of(position: u64, batch: &BatchView<'_>) -> Self {
         Self {
             last_offset: Offset(batch.last_offset()),
@@ -111,7 +114,8 @@ impl SegmentIndex {
         Self { indexed_from: from, last_indexed_end: from, ..Self::default() }
     }
 
-    /// The file position from which batches are indexed; anything but 0 means that the part before is unknown.
+    /// The file position from which batches are indexed; anything but 0 means that the part before is
+    /// unknown.
     pub fn indexed_from(&self) -> u64 {
         self.indexed_from
     }
@@ -131,13 +135,14 @@ impl SegmentIndex {
         self.offsets.capacity() * size_of::<OffsetEntry>() + self.times.capacity() * size_of::<TimeEntry>()
     }
 
-    /// Gives memory that is not needed back.
+    /// Frees unused capacity.
     pub fn shrink(&mut self) {
         self.offsets.shrink_to_fit();
         self.times.shrink_to_fit();
     }
 
-    /// Notes a batch that was appended to the segment; an entry is made when `interval` bytes have passed since the last.
+    /// Records an appended batch, and adds an entry if it starts at least `interval` bytes after the last
+    /// one.
     pub fn note(&mut self, segment_base: Offset, batch: IndexedBatch, interval: u64) {
         debug_assert!(batch.last_offset >= segment_base);
         let relative_offset = (batch.last_offset.0 - segment_base.0) as u32;
@@ -156,8 +161,8 @@ impl SegmentIndex {
         }
     }
 
-    /// Where a piece of about `bytes` from `position` on may end so that the next one starts with a batch of a segment of `segment_bytes`: at most
-    /// `bytes` further on or else, if there is none, at the next indexed batch, unless that is very far away.
+    /// Returns a batch boundary at which a read of about `bytes` from `position` can end: the last known one
+    /// within `bytes`, or else the next. Returns `None` if that one is too far away.
     pub fn piece_end(&self, position: u64, bytes: u64, segment_bytes: u64) -> Option<u64> {
         const FAR_BYTES: u64 = 8 << 20;
         if segment_bytes <= position + bytes {
@@ -172,14 +177,15 @@ impl SegmentIndex {
         (next - position <= FAR_BYTES).then_some(next)
     }
 
-    /// Position of the last indexed batch that starts at or before `offset`; the start of the indexed part when there is none.
+    /// Position of the last indexed batch that starts at or before `offset`; the start of the indexed part
+    /// when there is none.
     pub fn position_floor(&self, segment_base: Offset, offset: Offset) -> u64 {
         let relative = offset.0.saturating_sub(segment_base.0).clamp(0, u32::MAX as i64) as u32;
         let next = self.offsets.partition_point(|e| e.relative_offset <= relative);
         next.checked_sub(1).map_or(self.indexed_from, |i| self.offsets[i].position as u64)
     }
 
-    /// Where to read for the batch that holds `offset`.
+    /// Finds where to start reading for the batch that contains `offset`.
     pub fn near(&self, segment_base: Offset, offset: Offset) -> Near {
         let relative = offset.0.saturating_sub(segment_base.0).clamp(0, u32::MAX as i64) as u32;
         let next = self.offsets.partition_point(|e| e.relative_offset <= relative);
@@ -189,13 +195,14 @@ impl SegmentIndex {
         };
         let floor = next.checked_sub(1).and_then(named);
         let position = floor.map_or(self.indexed_from, |(position, _)| position);
-        // Else the batch at `position` is the wanted one.
+        // Otherwise, the batch at `position` is the target.
         let is_behind = floor.map_or(segment_base, |(_, named)| named) < offset;
         let likely = named(next).filter(|(next, _)| is_behind && next - position >= LARGE_STEP_BYTES);
         Near { position, named: floor.map(|(_, named)| named), likely }
     }
 
-    /// Offset of a batch before which nothing reaches `timestamp`: where a search for the first record at or after it may start.
+    /// Returns an offset from which to search for the first record at or after `timestamp`. All earlier
+    /// records are older.
     pub fn offset_before_timestamp(&self, segment_base: Offset, timestamp: i64) -> Offset {
         let next = self.times.partition_point(|e| e.timestamp < timestamp);
         next.checked_sub(1)
@@ -207,7 +214,7 @@ impl SegmentIndex {
         self.max_timestamp
     }
 
-    /// Puts the index of the part before [`indexed_from`](Self::indexed_from) in front of this one.
+    /// Prepends the index of the part before [`indexed_from`](Self::indexed_from).
     pub fn prepend(&mut self, mut front: SegmentIndex) {
         front.offsets.extend(self.offsets.iter().filter(|e| e.position as u64 >= self.indexed_from));
         let front_max = front.max_timestamp;
@@ -236,7 +243,8 @@ impl SegmentIndex {
         out
     }
 
-    /// The bytes of the `.timeindex` file. Its last entry is the largest timestamp of the segment, whatever the interval.
+    /// The bytes of the `.timeindex` file. Its last entry is the largest timestamp of the segment, whatever
+    /// the interval.
     pub fn time_file(&self) -> Vec<u8> {
         let last = self.max_timestamp.filter(|m| self.times.last().is_none_or(|t| t.timestamp < m.timestamp));
         let mut out = Vec::with_capacity((self.times.len() + 1) * TIME_ENTRY_BYTES);
@@ -247,7 +255,8 @@ impl SegmentIndex {
         out
     }
 
-    /// Reads both files of a closed segment of `segment_size` bytes. `None` when they cannot be right, so that they must be rebuilt.
+    /// Parses both index files of a closed segment of `segment_size` bytes. Returns `None` if they are
+    /// invalid and must be rebuilt.
     pub fn parse(offset_file: &[u8], time_file: &[u8], segment_size: u64) -> Option<Self> {
         if !offset_file.len().is_multiple_of(OFFSET_ENTRY_BYTES)
             || !time_file.len().is_multiple_of(TIME_ENTRY_BYTES)

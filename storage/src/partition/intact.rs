@@ -17,39 +17,39 @@ use protocol::records::{BATCH_HEADER_BYTES, BatchHeader, BatchView};
 use std::ops::Range;
 use zerocopy::FromBytes;
 
-/// How much is read at once.
+/// The size of one read.
 const READ_BYTES: usize = 256 << 10;
-/// The same while commits are frequent: each of them may have to wait for a read.
+/// The read size while commits are frequent, because each commit may queue behind a read.
 const READ_BYTES_BESIDE_COMMITS: usize = 32 << 10;
 
-/// What comes next in a segment.
+/// The next part of a segment.
 pub(super) enum Stretch {
     /// Intact batches. Only the first of them can follow damage.
     Batches(Bytes),
-    /// Bytes that are no intact batch, or records that are absent. Holds the position and the cause.
+    /// Corrupt bytes or absent records, with the file position and the cause.
     Damage(u64, &'static str),
     End,
 }
 
-/// See the module.
+/// A sequential reader that validates a segment's batches and skips damage.
 pub(super) struct IntactBatches<'a, D: Disk> {
     log: &'a LogInner<D>,
-    /// `None` if the file is gone.
+    /// `None` if the file is missing.
     file: Option<SegmentReader<D>>,
     size: u64,
     offsets: Range<Offset>,
     position: u64,
     /// The end of the last intact batch.
     next_offset: Offset,
-    /// What stands at `position` is damaged.
+    /// Whether the data at `position` is damaged.
     is_at_damage: bool,
-    /// Damage lies between `next_offset` and `position`.
+    /// Whether damage was skipped since the last intact batch.
     follows_damage: bool,
     checks_epochs: bool,
 }
 
 impl<'a, D: Disk> IntactBatches<'a, D> {
-    /// Opens a segment to which these offsets belong.
+    /// Opens a segment that covers `offsets`.
     pub async fn open(
         log: &'a LogInner<D>,
         segment: &SegmentMeta,
@@ -73,7 +73,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         })
     }
 
-    /// For a recovery that has yet to learn the segment's leader epochs.
+    /// Disables the leader epoch check, for a recovery that has not loaded the segment's epochs yet.
     pub fn with_any_epoch(self) -> Self {
         Self { checks_epochs: false, ..self }
     }
@@ -101,7 +101,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         self.next_paced(&async |_| ()).await
     }
 
-    /// Awaits `pace` with the size of each read.
+    /// Like `next`, but awaits `throttle` with the size of each read.
     pub async fn next_paced(&mut self, pace: &impl AsyncFn(usize)) -> Result<Stretch, StorageError> {
         if std::mem::take(&mut self.is_at_damage) {
             self.position = self.find_next_batch().await?;
@@ -137,7 +137,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         })
     }
 
-    /// Up to `len` bytes of the segment. What is gone or unreadable is left out.
+    /// Reads up to `len` bytes, stopping at missing or unreadable data.
     async fn read(&self, position: u64, len: usize) -> Result<Bytes, StorageError> {
         let len = usize::try_from(self.size.saturating_sub(position)).map_or(len, |rest| rest.min(len));
         let Some(file) = self.file.as_ref().filter(|_| len > 0) else { return Ok(Bytes::new()) };
@@ -146,7 +146,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             Err(error) if error.is_unreadable() => {}
             read => return Ok(read?),
         }
-        // Everything before the first bad block.
+        // Retry block by block, to return everything before the first bad block.
         let mut bytes = Vec::new();
         while bytes.len() < len
             && let at = position + bytes.len() as u64
@@ -165,7 +165,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(may_allocate(file, position, size).await?.then_some(size))
     }
 
-    /// Bytes from `position` on that hold the whole batch there, if there is one, and the next header.
+    /// Reads from `position`, including at least the whole batch there, if any. An extended read also covers
+    /// the next header.
     async fn read_batches(&self, position: u64, pace: &impl AsyncFn(usize)) -> Result<Bytes, StorageError> {
         let step =
             if self.log.shared.gates.expects_commit() { READ_BYTES_BESIDE_COMMITS } else { READ_BYTES };
@@ -183,9 +184,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(bytes.into())
     }
 
-    /// The position of the first intact batch after the damage at the current one; the segment's size if there is none.
+    /// The position of the first intact batch after the damage at the current one; the segment's size if
+    /// there is none.
     async fn find_next_batch(&self) -> Result<u64, StorageError> {
-        // Records can hold anything, even batches. The damaged batch's own length is therefore tried before a search.
+        // Records can contain anything, even batches, so try the damaged batch's length field before
+        // searching.
         let header = self.read(self.position, BATCH_HEADER_BYTES).await?;
         if let Some(next) = batch_size_at(&header).map(|size| self.position + size as u64)
             && self.is_batch_at(next).await?
@@ -211,7 +214,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(self.size)
     }
 
-    /// Whether the batch at `next` continues the offsets of the damaged one with this header. If not, its length may be what is damaged.
+    /// Whether the batch at `next` continues the offsets of the damaged one with this header. If not, the
+    /// length field may be corrupt.
     async fn follows_directly(&self, header: &[u8], next: u64) -> Result<bool, StorageError> {
         let damaged = BatchHeader::ref_from_prefix(header).map(|(header, _)| header.last_offset_delta.get());
         let expected = damaged.ok().map(|delta| self.next_offset.0 + i64::from(delta) + 1);
@@ -235,7 +239,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         if self.check(&batch, None, following).is_err() {
             return Ok(false);
         }
-        // No predecessor vouches for its base offset, so its successor has to.
+        // There is no predecessor to validate the base offset against, so use the successor.
         let end = Offset(batch.next_offset());
         let next = base_offset_in(following).map_or(self.offsets.end, Offset);
         Ok(end <= next && state.allows_gap(end..next))

@@ -1,4 +1,5 @@
-//! Leader epoch cache: at which offset each leader epoch of a partition began (KIP-101, KIP-279; `LeaderEpochFileCache.java`).
+//! The leader epoch cache: the start offset of each leader epoch of a partition (KIP-101, KIP-279;
+//! `LeaderEpochFileCache.java`).
 
 use std::borrow::Cow;
 
@@ -7,9 +8,8 @@ use crate::types::{LeaderEpoch, Offset};
 /// The start of one leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
     pub epoch: LeaderEpoch,
-    /// Offset of the first batch that was appended under it.
+    /// The offset of the first batch appended in this epoch.
     pub start_offset: Offset,
 }
 
@@ -39,11 +39,11 @@ impl LeaderEpochCache {
         self.entries.last().map(|e| e.epoch)
     }
 
-    /// Notes that a batch of `epoch` was appended at `start_offset`. Answers whether the cache changed.
+    /// Records that a batch of `epoch` was appended at `start_offset`. Returns whether the cache changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         match self.entries.last() {
             Some(last) if epoch <= last.epoch => return false,
-            // An epoch in which nothing was appended gives way to the one that did append.
+            // Start offsets never decrease, and an epoch without batches is replaced by its successor.
             Some(last) if start_offset < last.start_offset => return false,
             Some(last) if start_offset == last.start_offset => {
                 self.entries.pop();
@@ -54,11 +54,13 @@ impl LeaderEpochCache {
         true
     }
 
-    /// The cache as clients are to see it. `led_in` is the epoch in which this broker leads the partition, if it does: until a batch is appended in it, it begins
-    /// and ends at the log's end (KIP-320).
+    /// Returns the cache as presented to clients. `leadership_epoch` is set if this broker leads the
+    /// partition. Until a batch is appended in that epoch, it starts and ends at the log end offset
+    /// (KIP-320).
     ///
-    /// Kafka stores such an entry when a broker becomes leader. Here it is never stored: the metadata has the epoch and nothing can be appended in another one, so
-    /// the answer is the same after a restart or a truncation, and replicas compare their logs by epochs that have batches only.
+    /// Kafka stores such an entry when a broker becomes leader. Here it is derived instead: the metadata has
+    /// the epoch and no other epoch can append, so the result is the same after a restart or a truncation.
+    /// Replicas compare their logs only by epochs that have batches.
     pub fn seen_by_clients(&self, led_in: Option<LeaderEpoch>, log_end_offset: Offset) -> Cow<'_, Self> {
         match led_in {
             Some(epoch) if self.latest().is_none_or(|latest| latest < epoch) => {
@@ -70,10 +72,12 @@ impl LeaderEpochCache {
         }
     }
 
-    /// The largest epoch that is not larger than `requested`, and the offset where it ends (where the next one starts, or the log end). Of one that consumers
-    /// cannot read any more, or that is older than all known, only this much is known: it ended where the log starts, or before.
+    /// Returns the largest epoch not above `requested`, and its end offset: the start of the next epoch, or
+    /// the log end. For an epoch that is no longer readable, or is older than all known ones, returns
+    /// `requested` and the start of the log, which is an upper bound.
     ///
-    /// `None` when `requested` is newer than all known: Kafka then answers with undefined epoch and offset.
+    /// Returns `None` if `requested` is newer than all known epochs, in which case Kafka responds with an
+    /// undefined epoch and offset.
     pub fn end_offset_for(
         &self,
         requested: LeaderEpoch,
@@ -98,7 +102,7 @@ impl LeaderEpochCache {
         self.entries[..next].last().map(|e| e.epoch)
     }
 
-    /// Forgets what lies wholly below `log_start_offset`; the epoch that spans it now starts there.
+    /// Removes the epochs entirely below `log_start_offset`. The epoch that spans it then starts there.
     pub fn truncate_front(&mut self, log_start_offset: Offset) {
         let next = self.entries.partition_point(|e| e.start_offset <= log_start_offset);
         if next > 0 {
@@ -107,7 +111,7 @@ impl LeaderEpochCache {
         }
     }
 
-    /// Forgets epochs that start at or after `end`.
+    /// Removes the epochs that start at or after `end`.
     pub fn truncate_back(&mut self, end: Offset) {
         self.entries.retain(|e| e.start_offset < end);
     }
@@ -136,7 +140,7 @@ mod tests {
         );
         assert_eq!(end_of(6, 0), None);
         assert_eq!(LeaderEpochCache::default().end_offset_for(LeaderEpoch(0), Offset(0), Offset(0)), None);
-        // All of epoch 0 is gone for consumers, and then all of epoch 2.
+        // The log start offset passes all of epoch 0, and then all of epoch 2.
         assert_eq!([0, 1, 2].map(|epoch| end_of(epoch, 10)), [(0, 10), (1, 10), (2, 30)].map(Some));
         assert_eq!(
             [0, 2, 4, 5].map(|epoch| end_of(epoch, 40)),
@@ -154,7 +158,7 @@ mod tests {
         }
     }
 
-    /// What clients hear of a log that ends at 50: of each epoch its end, and the epoch of an offset.
+    /// Returns the epoch end offset lookup that clients see for a log that ends at 50.
     fn seen(
         stored: &LeaderEpochCache,
         led_in: i32,
@@ -171,7 +175,7 @@ mod tests {
     fn a_leaders_epoch_in_which_nothing_was_appended_begins_and_ends_at_the_end_of_the_log() {
         let stored = cache(&[(0, 0), (2, 10)]);
         let end_of = seen(&stored, 5, 0);
-        // Epochs 3 and 4 had leaders who appended nothing, either.
+        // The leaders of epochs 3 and 4 appended nothing either.
         assert_eq!([0, 2, 3, 4, 5].map(end_of), [(0, 10), (2, 50), (2, 50), (2, 50), (5, 50)].map(Some));
         assert_eq!(seen(&stored, 5, 0)(6), None);
         assert_eq!(stored, cache(&[(0, 0), (2, 10)]), "replicas do not see it");
@@ -198,7 +202,7 @@ mod tests {
     fn the_epoch_of_a_leader_that_has_appended_begins_with_its_first_batch() {
         let stored = cache(&[(0, 0), (2, 10)]);
         assert_eq!(*stored.seen_by_clients(Some(LeaderEpoch(2)), Offset(50)), stored);
-        // Another core may know of the next epoch already, in which this log has batches.
+        // The caller's metadata may be stale, while the log already has batches of the next epoch.
         assert_eq!(*stored.seen_by_clients(Some(LeaderEpoch(1)), Offset(50)), stored);
     }
 

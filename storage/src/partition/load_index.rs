@@ -1,4 +1,4 @@
-//! Getting hold of a segment's index: from memory, from its files if they are right, or from the segment itself.
+//! Loads a segment's index from the cache or from valid index files, or rebuilds it from the segment.
 
 use crate::{
     disk::{Disk, DiskFile, OpenMode},
@@ -18,8 +18,8 @@ use crate::{
 use std::{ops::ControlFlow, rc::Rc};
 
 impl<D: Disk> LogInner<D> {
-    /// Reads, by `read_at`, from a batch at or before the one that holds `offset`; answers its position too. An index that points elsewhere
-    /// than at a batch is thrown away and built anew.
+    /// Uses `read_at` to read from a batch at or before the one that contains `offset`, and also returns its
+    /// position. An index entry that does not point at its batch causes a rebuild of the index.
     pub(crate) async fn read_near(
         &self,
         segment: &SegmentMeta,
@@ -49,7 +49,7 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Removes the index files of a segment and forgets what was loaded from them.
+    /// Removes a segment's index files, and the cached data derived from them.
     async fn discard_index(&self, segment: &SegmentMeta) -> Result<(), ReadError> {
         let base_offset = segment.base_offset;
         remove_index(&self.shared.disk, &self.directory(), base_offset).await?;
@@ -62,7 +62,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Looks something up in the whole index of a segment.
+    /// Runs `lookup` on the complete index of a segment, loading it if necessary.
     pub(crate) async fn with_index<R>(
         &self,
         segment: &SegmentMeta,
@@ -92,7 +92,7 @@ impl<D: Disk> LogInner<D> {
                 }
             }
         }
-        // The segment may have been the active one when the caller looked, and have grown since.
+        // The segment may have been active when the caller copied its metadata, and have grown since.
         let closed = self.closed_segment(segment);
         let segment = closed.as_ref().unwrap_or(segment);
         let key = self.segment_key(segment);
@@ -106,7 +106,7 @@ impl<D: Disk> LogInner<D> {
         Ok(look_up(&index))
     }
 
-    /// A segment as it is now, if it is closed and no other has taken its place.
+    /// The current metadata of a segment, if it is closed and has not been replaced.
     fn closed_segment(&self, segment: &SegmentMeta) -> Option<SegmentMeta> {
         let state = self.state.borrow();
         let (_, closed) = state.segments.split_last()?;
@@ -114,7 +114,8 @@ impl<D: Disk> LogInner<D> {
         closed.iter().find(is_it).copied()
     }
 
-    /// The index of a segment's first `until` bytes: what the index files say, checked where they end, completed from the segment.
+    /// Builds the index of a segment's first `until` bytes. Uses the index files if their last entry is
+    /// valid, and scans the rest of the segment.
     async fn load_index(&self, segment: &SegmentMeta, until: u64) -> Result<SegmentIndex, ReadError> {
         let file = self.open_segment(segment).await?;
         let interval = self.state.borrow().config.index_interval_bytes;
@@ -127,7 +128,7 @@ impl<D: Disk> LogInner<D> {
         };
         let base = segment.base_offset;
         let scanned = scan_batches(&file, from, until, |position, batch| {
-            // Reading a batch whose offset is outside the segment reports the damage.
+            // Skip a batch whose offset is outside the segment. Reading it reports the damage.
             let is_within = batch.base_offset() >= base.0 && batch.last_offset_delta() >= 0;
             if is_within && index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
                 index.note(base, IndexedBatch::of(position, batch), interval);
@@ -154,7 +155,8 @@ impl<D: Disk> LogInner<D> {
         SegmentIndex::parse(&files[0], &files[1], until)
     }
 
-    /// Whether the last entry of a loaded index points at a batch with its offset; if so, the position from which to complete it.
+    /// Validates the last entry of a loaded index against the segment. If it matches, returns the position
+    /// from which to scan.
     async fn check_last_entry(
         &self,
         file: &SegmentReader<D>,
@@ -167,7 +169,8 @@ impl<D: Disk> LogInner<D> {
         Ok(names_batch(named, &header).then_some(entry.position as u64))
     }
 
-    /// Writes the index files of a segment. They are a shortcut, so they are not synced: a reader checks them.
+    /// Writes a segment's index files. They are not synced, because they are validated on load and can be
+    /// rebuilt.
     pub(crate) async fn write_index_files(
         &self,
         base_offset: Offset,

@@ -1,4 +1,4 @@
-//! [`PartitionLog`]: the handle through which the broker appends to, reads from and asks about one partition; what can be told without a read is here.
+//! [`PartitionLog`], the broker's handle to one partition, and its queries that need no I/O.
 
 use std::{
     cell::{Cell, RefCell},
@@ -26,7 +26,8 @@ use crate::store::shared::Shared;
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicIdPartition};
 use crate::wake::WakeSignal;
 
-/// One partition's log of this shard. A cheap handle: clones are the same log. Operations on a deleted log fail by name.
+/// A handle to the log of one partition on this shard. Cheap to clone. Operations on a deleted log fail with
+/// `Deleted`.
 pub struct PartitionLog<D: Disk> {
     pub(crate) inner: Rc<LogInner<D>>,
 }
@@ -37,11 +38,11 @@ pub(crate) struct LogInner<D: Disk> {
     pub index: LogIndex,
     pub shared: Rc<Shared<D>>,
     pub state: RefCell<LogState>,
-    /// Who writes to its segments: see `LogInner::writing`.
+    /// The mode of the current holder of the write lock; see `LogInner::lock_writes`.
     pub writer: Cell<Option<WriteMode>>,
-    /// How many wait for that to end.
+    /// The number of tasks waiting for the write lock.
     pub waiting_writers: Cell<u32>,
-    /// What recovery has found in the segments and has yet to see to.
+    /// The results of segment recovery that still need processing.
     pub findings: RefCell<Option<Box<Findings>>>,
 }
 
@@ -58,7 +59,7 @@ impl<D: Disk> fmt::Debug for PartitionLog<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// An empty log, which has this number in the shard's table.
+    /// Creates an empty log with this index in the shard's table.
     pub fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
         let mut state = LogState::new(spec.config.clone(), spec.high_watermark);
         state.format_changed(shared.format_version.get() >= FormatVersion::V2);
@@ -84,12 +85,12 @@ impl<D: Disk> LogInner<D> {
         self.directory().join(segment::file_name(base_offset, suffix))
     }
 
-    /// How the caches know a segment's file.
+    /// The cache key of a segment's file.
     pub fn segment_key(&self, segment: &SegmentMeta) -> SegmentKey {
         (self.index, segment.base_offset, segment.revision)
     }
 
-    /// Takes the log out of service, because of what the message says.
+    /// Takes the log offline, and logs the reason.
     pub fn take_offline(&self, why: impl Into<Rc<str>>) {
         let why = why.into();
         tracing::error!(partition = %format_args!("{}-{}", self.topic, self.id.partition), "taking partition offline: {why}");
@@ -104,7 +105,6 @@ pub(crate) fn directory_name(topic: &str, partition: PartitionId) -> String {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The partition by its topic's id.
     pub fn id(&self) -> TopicIdPartition {
         self.inner.id
     }
@@ -114,7 +114,6 @@ impl<D: Disk> PartitionLog<D> {
         Rc::ptr_eq(&self.inner, &other.inner)
     }
 
-    /// The name of its topic.
     pub fn topic(&self) -> &Rc<str> {
         &self.inner.topic
     }
@@ -124,22 +123,24 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().config.clone()
     }
 
-    /// The log's offsets, all at this moment.
+    /// A consistent snapshot of the log's offsets.
     pub fn offsets(&self) -> LogOffsets {
         self.inner.state.borrow().offsets()
     }
 
-    /// Moves the high watermark forward (never back, never past the durable end) and wakes subscribers if it moved.
+    /// Moves the high watermark forward (never back, never past the durable end) and wakes subscribers if it
+    /// moved.
     pub fn advance_high_watermark(&self, to: Offset) -> bool {
         self.inner.state.borrow_mut().committed(to)
     }
 
-    /// Registers a signal that fires once when high watermark or last stable offset advance next, or when the log is deleted or goes offline.
+    /// Registers a signal that fires once when high watermark or last stable offset advance next, or when the
+    /// log is deleted or goes offline.
     pub fn subscribe(&self, signal: &Rc<WakeSignal>) {
         self.inner.state.borrow_mut().subscribed(signal);
     }
 
-    /// Fires the signals of all who have [subscribed](Self::subscribe): something has happened that readers want to know of.
+    /// Wakes all [subscribers](Self::subscribe).
     pub fn wake_readers(&self) {
         self.inner.state.borrow_mut().wake_waiters();
     }
@@ -149,10 +150,12 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().leader_epochs.latest()
     }
 
-    /// The largest epoch with batches that is not larger than `epoch`, and where it ends; of one that is older than what consumers can read, itself and the
-    /// log start offset. `None` is Kafka's undefined (-1, -1).
+    /// Returns the largest epoch with batches that is not above `epoch`, and its end offset. For an epoch
+    /// that is no longer readable, returns that epoch and the log start offset. `None` is Kafka's undefined
+    /// (-1, -1).
     ///
-    /// `led_in` is the epoch in which this broker leads the partition, if it does; it is known while it has no batches, too.
+    /// `leadership_epoch` is set if this broker leads the partition. That epoch counts even while it has no
+    /// batches.
     pub fn end_offset_for_epoch(
         &self,
         epoch: LeaderEpoch,
@@ -163,18 +166,19 @@ impl<D: Disk> PartitionLog<D> {
         epochs.end_offset_for(epoch, state.visible_start(), state.log_end)
     }
 
-    /// The epoch under which the record at `offset` was appended, or would be if that is the log's end; `led_in` as in [`Self::end_offset_for_epoch`].
+    /// The leader epoch of the record at `offset`, or of the next record at the log end. See
+    /// [`Self::end_offset_for_epoch`] for `leadership_epoch`.
     pub fn epoch_for_offset(&self, offset: Offset, led_in: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
         let state = self.inner.state.borrow();
         state.leader_epochs.seen_by_clients(led_in, state.log_end).epoch_for_offset(offset)
     }
 
-    /// Bytes of all batches of the log, in segments or not yet.
+    /// The size of all batches, including those not yet in segments.
     pub fn size_bytes(&self) -> u64 {
         self.inner.state.borrow().size_bytes()
     }
 
-    /// Why the log is not served, if it is not.
+    /// `None` unless the log is offline.
     pub fn offline_reason(&self) -> Option<Rc<str>> {
         match &self.inner.state.borrow().availability {
             Availability::Offline(why) => Some(why.clone()),
@@ -182,7 +186,7 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    /// Whether clients can rely on the log's offsets.
+    /// Checks that clients can rely on the log's offsets.
     ///
     /// # Errors
     /// The log is offline, or has lost its end.
@@ -191,7 +195,7 @@ impl<D: Disk> PartitionLog<D> {
         state.check_read(state.log_start)
     }
 
-    /// The producers that the log remembers, by id.
+    /// The active producers, sorted by id.
     pub fn producers(&self) -> Vec<ActiveProducer> {
         let state = self.inner.state.borrow();
         let active = |entry: &ProducerEntry| ActiveProducer {
@@ -206,12 +210,12 @@ impl<D: Disk> PartitionLog<D> {
         state.producers.entries().map(active).collect()
     }
 
-    /// The producer's newest epoch, if the log remembers the producer.
+    /// The producer's latest epoch, or `None` if the producer is unknown.
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<i16> {
         self.inner.state.borrow().producers.get(producer_id).map(|entry| entry.producer_epoch)
     }
 
-    /// Whether appending `batch` would only return the offsets that it got before.
+    /// Whether `batch` is a duplicate, so that an append would only return the original offsets.
     pub fn is_duplicate(&self, batch: &BatchView<'_>) -> bool {
         let (id, epoch) = (ProducerId(batch.producer_id()), batch.producer_epoch());
         let (sequence, count) = (batch.base_sequence(), batch.record_count());
@@ -224,7 +228,7 @@ impl<D: Disk> PartitionLog<D> {
             )
     }
 
-    /// The producer's transaction, if it has an open one here.
+    /// The producer's open transaction in this partition, if any.
     pub fn open_transaction(&self, producer_id: ProducerId) -> Option<OpenTransaction> {
         let state = self.inner.state.borrow();
         state.transactions.as_ref()?;
@@ -234,21 +238,19 @@ impl<D: Disk> PartitionLog<D> {
     }
 }
 
-/// What a log remembers of a producer (`DescribeProducers`).
+/// The state of a producer, for `DescribeProducers`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// The producer.
     pub producer_id: ProducerId,
-    /// Its newest epoch.
     pub producer_epoch: i16,
     /// Sequence number of the last record under this epoch; -1 if there is none.
     pub last_sequence: i32,
-    /// Offset of its last record, or of the marker behind it.
+    /// The offset of the producer's last record or marker.
     pub last_offset: Offset,
-    /// Timestamp of that. Milliseconds.
+    /// The timestamp of that record or marker.
     pub last_timestamp_ms: i64,
     /// Epoch of the coordinator that sent its last marker.
     pub coordinator_epoch: Option<i32>,
-    /// First offset of its open transaction that the log still has.
+    /// The first offset of its open transaction, clamped to the log start.
     pub transaction_start: Option<Offset>,
 }

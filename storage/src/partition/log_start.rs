@@ -1,4 +1,4 @@
-//! Moving the log start forward: delete-records, and what retention wants of this log.
+//! Advances the log start offset, for DeleteRecords and retention.
 
 use crate::config::LogConfig;
 use crate::disk::Disk;
@@ -11,8 +11,8 @@ use crate::partition::state::LogState;
 use crate::types::Offset;
 
 impl<D: Disk> PartitionLog<D> {
-    /// Makes records below `before` unreadable (DeleteRecords, KIP-107); -1 means all below the high watermark. Durable when it returns. Answers the
-    /// log start offset. Segments that lie wholly below go with the next retention run.
+    /// Durably advances the log start offset to `before`, or to the high watermark for -1, and returns it
+    /// (DeleteRecords, KIP-107). The next retention run deletes the segments entirely below it.
     ///
     /// # Errors
     /// [`ReadError::OffsetOutOfRange`] above the high watermark; see [`ReadError`].
@@ -43,7 +43,8 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Moves the log start; durable when the commit is. The next flush round puts it into the checkpoint.
+    /// Advances the log start offset, which is durable once the returned commit is. The next flush round
+    /// checkpoints it.
     pub(crate) fn advance_log_start(
         &self,
         state: &mut LogState,
@@ -59,13 +60,13 @@ impl<D: Disk> LogInner<D> {
             leader_epoch: state.leader_epochs.latest().unwrap_or_default(),
         };
         let added = shared.journal.add_entry(&entry, Durability::Sync, &[], |_| {})?;
-        // Epochs stay: of what replicas may still read, which is more than that.
+        // Leader epochs are kept, because replicas can still read below the log start offset.
         state.log_start_moved(to);
         shared.note_changed(self.index, state, added.commit);
         Ok(added.commit)
     }
 
-    /// What retention says of the oldest segment.
+    /// Returns the retention decision for the oldest segment.
     pub(crate) fn retention(&self, now_ms: i64) -> RetentionDecision {
         let mut due_end = None;
         let decision = self.assess_retention(now_ms, &mut due_end);
@@ -93,7 +94,8 @@ impl<D: Disk> LogInner<D> {
             high_watermark: state.high_watermark,
             now_ms,
         };
-        // The age of a damaged segment is unknown, and deleting it would move the log start of the intact replicas too.
+        // The age of a damaged segment is unknown, and deleting it would move the log start of the intact
+        // replicas too.
         if first.is_corrupt || state.check_not_missing(first.base_offset..facts.first_end).is_err() {
             let config = LogConfig {
                 retention_ms: -1,

@@ -1,4 +1,4 @@
-//! Look-ups by timestamp (ListOffsets; KIP-79, KIP-734).
+//! Offset lookups by timestamp (ListOffsets; KIP-79, KIP-734).
 
 use crate::{
     disk::Disk,
@@ -13,22 +13,21 @@ use crate::{
 use protocol::records::{BatchView, RecordIter, decompress};
 use std::ops::ControlFlow;
 
-/// Most bytes that the records of one batch may take when they are decompressed for a look-up.
+/// The limit on the decompressed size of one batch.
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
-    /// Its timestamp. Milliseconds.
+    /// In milliseconds.
     pub timestamp: i64,
-    /// Its offset.
     pub offset: Offset,
-    /// The epoch under which it was appended.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The first record, from the log start on, whose timestamp is at least `timestamp`. The caller compares it with the high watermark.
+    /// The first record, from the log start on, whose timestamp is at least `timestamp`. The caller compares
+    /// it with the high watermark.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -39,7 +38,7 @@ impl<D: Disk> PartitionLog<D> {
                 return Ok(Some(found));
             }
             let found = self.local_record_at(timestamp).await?;
-            // Otherwise neither search has seen the segments that were deleted meanwhile.
+            // Retry if segments were deleted in between, because neither search covered them.
             if self.config().tiering.is_none() || self.local_start_offset() == local_start {
                 return Ok(found);
             }
@@ -52,7 +51,7 @@ impl<D: Disk> PartitionLog<D> {
             .inner
             .undisturbed(async || self.first_record(at_least, at_least, Some(timestamp)).await)
             .await?;
-        // A missing record could be the one.
+        // A missing record could have been the first match.
         let state = self.inner.state.borrow();
         state
             .check_not_missing(state.log_start..found.map_or(state.log_end, |found| found.offset))
@@ -146,7 +145,7 @@ impl<D: Disk> PartitionLog<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// The segments that hold something at or above the log start, and whether each is the active one.
+    /// The segments with records at or above the log start, and whether each is active.
     fn readable_segments(&self) -> Result<Vec<(SegmentMeta, bool)>, ReadError> {
         let state = self.state.borrow();
         state.check_available()?;
@@ -180,7 +179,7 @@ impl<D: Disk> LogInner<D> {
         Ok(found)
     }
 
-    /// Looks through the batches that are not in a segment.
+    /// Searches the batches that are not in a segment yet.
     fn record_in_tail(
         &self,
         is_batch: impl Fn(i64) -> bool,
@@ -195,7 +194,7 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-/// The first record of a batch at or above `from` whose timestamp is wanted.
+/// Returns the first record of a batch, at or above `from`, whose timestamp matches.
 pub(super) fn record_in(
     batch: &BatchView<'_>,
     from: Offset,

@@ -1,37 +1,37 @@
-//! One partition's log: what is appended, where it lies, how it is read back, and how it gets smaller.
+//! The log of one partition: appends, reads, segments, recovery, retention and compaction.
 //!
-//! | module | owns |
+//! | module | subject |
 //! |---|---|
 //! | `log` | [`PartitionLog`], the broker's handle; offsets, epochs |
-//! | `append` | a client's batch: what is checked, and how any batch gets its place |
-//! | `state` | the log's state in memory and the only places where it changes |
-//! | `replica` | what replication does with a log: a leader's batches as they are, the high watermark, epochs |
-//! | `read`, `read_cold` | whole batches from memory or from segment files |
-//! | `tier`, `read_remote` | what a tiered log knows of its remote part; reading from there |
-//! | `cut` | holding a log still for a restore point |
-//! | `lookup` | records by timestamp |
-//! | `write` | from memory into segment files; opening the next segment |
-//! | `large_batch`, `write_large`, `backlog` | batches that go straight to the segment: large ones, and those of a busy log |
-//! | `reserve` | space that the active segment holds ahead of its batches |
-//! | `recycle` | segments that are written over the files of deleted ones |
-//! | `recover` | a partition's segments at a start |
-//! | `damage`, `damaged_files`, `recover_damage` | what is known to be damaged; the files that this leaves; damage found at a start |
-//! | `intact`, `scrub`, `repair` | the intact batches of a segment; verifying it; rewriting it with other replicas' records |
-//! | `truncate` | a follower's log gives up its end, or all of it |
-//! | `aside` | a dropped log's records, kept while it is copied again |
+//! | `append` | validation of client batches, and the append path shared with replication |
+//! | `state` | the in-memory state and all of its transitions |
+//! | `replica` | follower appends, the high watermark and other operations for replication |
+//! | `read`, `read_cold` | reads from memory and from segment files |
+//! | `tier`, `read_remote` | the tiering state of a log; reads from tiered storage |
+//! | `cut` | pinning a log's records for a restore point |
+//! | `lookup` | offset lookup by timestamp |
+//! | `write` | flushing batches to segment files; rolling segments |
+//! | `large_batch`, `bypass`, `backlog` | journal bypass for large batches and busy logs |
+//! | `preallocation` | preallocated space in the active segment |
+//! | `recycle` | reuse of deleted segment files |
+//! | `recover` | segment recovery at startup |
+//! | `damage`, `damaged_files`, `recover_damage` | damage tracking; quarantined files; damage found at startup |
+//! | `intact_batches`, `scrub`, `repair` | reading a damaged segment; verifying segments; rewriting them from other replicas |
+//! | `truncate` | truncation of a follower's log |
+//! | `stash` | a copy of a dropped log, kept while the log is replicated again |
 //! | [`cleaner`] | log compaction |
-//! | `log_start`, [`retention`] | delete-records; which segments go |
-//! | `seed` | what a new replica of a tiered log needs to know about the records that it does not copy |
-//! | [`producer_state`] | what is remembered of producers |
-//! | `aborted` | which transactions were aborted, for readers of committed records |
-//! | `transactions` | open transactions, the last stable offset, and how markers are taken back |
-//! | [`leader_epoch`] | where each leader epoch began |
-//! | [`segment`], `segments_ahead` | names and the decision to roll; the segments as they will be once what waits in the journal has come to them |
-//! | [`index`], `load_index` | sparse indexes, and getting hold of them |
-//! | `tail` | where recent batches lie in the journal's buffers |
-//! | `unsynced` | when written data has to be synced |
-//! | `directory`, `scan` | the partition's directory: whose it is, and how it goes; walking over the batches of a segment file |
-//! | [`error`] | why an append or a read is refused |
+//! | `log_start`, [`retention`] | DeleteRecords; the retention policy |
+//! | `seed` | the initial epochs and producers of a new replica of a tiered log |
+//! | [`producer_state`] | sequence numbers and epochs of producers |
+//! | `aborted` | the aborted transaction index, for `read_committed` consumers |
+//! | `transactions` | open transactions, the last stable offset, and rollback on truncation |
+//! | [`leader_epoch`] | the start offset of each leader epoch |
+//! | [`segment`], `projection` | segment names, metadata and roll policy; the projected segments after the next flush |
+//! | [`index`], `load_index` | sparse indexes; loading and rebuilding them |
+//! | `tail` | the locations of recent batches in commit buffers |
+//! | `flush_policy` | `flush.messages` and `flush.ms` |
+//! | `directory`, `scan` | creating and deleting the partition directory; iterating over a segment's batches |
+//! | [`error`] | append and read errors |
 
 pub(crate) mod aborted;
 mod append;

@@ -1,10 +1,12 @@
-//! What a partition remembers of its producers (KIP-98): duplicates are answered with the offsets that they got the first time, gaps are refused, replaced
-//! producers are fenced, and it is known which transactions are open. Pure.
+//! The producer state of a partition (KIP-98). It detects duplicates and returns their original offsets,
+//! rejects sequence gaps, fences old producer epochs, and tracks open transactions. No I/O.
 //!
-//! The rules are Kafka's (`ProducerAppendInfo`, `ProducerStateEntry`): the last five batches are remembered; a batch must continue the sequence; a new
-//! epoch starts at 0; a producer that is not known may start anywhere (its state may have expired or been lost to retention).
+//! The rules are Kafka's (`ProducerAppendInfo`, `ProducerStateEntry`): the last five batches are retained; a
+//! batch must continue the sequence; a new epoch starts at 0; an unknown producer may start anywhere, because
+//! its state may have expired or been lost to retention.
 //!
-//! All that is known follows from the batches of the log, by [`ProducerStates::apply`]: live, from a leader, from the journal and from segments.
+//! All state is derived from the log's batches by [`ProducerStates::apply`], whether they come from clients,
+//! a leader, the journal or segments.
 
 use crate::clock::MonotonicMs;
 use crate::types::{Offset, ProducerId};
@@ -12,10 +14,11 @@ use ahash::AHashMap;
 use protocol::records::{BatchView, EndTxnMarker};
 use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
-/// How many batches per producer are remembered; idempotent producers keep at most this many requests in flight.
+/// The number of batches retained per producer. Idempotent producers have at most this many requests in
+/// flight.
 pub const BATCHES_REMEMBERED: usize = 5;
 
-/// What a batch is for its producer.
+/// The role of a batch in its producer's transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
     /// Records that belong to no transaction.
@@ -26,27 +29,25 @@ pub enum BatchKind {
     Marker(EndTxnMarker),
 }
 
-/// What a batch header says about its producer, and where the batch went.
+/// The producer fields of a batch header, and the batch's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// The producer; not negative.
+    /// Never negative.
     pub producer_id: ProducerId,
-    /// Its epoch.
     pub producer_epoch: i16,
-    /// Sequence number of the first record; -1 for none, as coordinators write.
+    /// The sequence number of the first record, or -1 in batches written by coordinators.
     pub base_sequence: i32,
     /// Offset of the first record.
     pub base_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// Largest timestamp of the batch (or its append time). Milliseconds.
+    /// The largest timestamp of the batch, or its append time.
     pub timestamp_ms: i64,
-    /// What it is for the producer.
     pub kind: BatchKind,
 }
 
 impl ProducerBatch {
-    /// What a stored batch says about its producer. `None` if it has none, and for a marker that compaction has emptied.
+    /// Returns `None` for a batch without a producer id, and for a marker that compaction has emptied.
     pub fn of(batch: &BatchView<'_>) -> Option<Self> {
         if !batch.has_producer_id() {
             return None;
@@ -67,7 +68,6 @@ impl ProducerBatch {
         })
     }
 
-    /// Whether it ends a transaction.
     pub fn is_marker(&self) -> bool {
         matches!(self.kind, BatchKind::Marker(_))
     }
@@ -83,7 +83,7 @@ impl ProducerBatch {
     }
 }
 
-/// One of the last batches of a producer.
+/// A recent batch of a producer, retained to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RememberedBatch {
     /// Sequence number of the last record.
@@ -92,7 +92,6 @@ pub struct RememberedBatch {
     pub offset_delta: i32,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// Timestamp of the batch. Milliseconds.
     pub timestamp_ms: i64,
 }
 
@@ -108,18 +107,17 @@ impl RememberedBatch {
     }
 }
 
-/// All that is known about one producer.
+/// The state of one producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerEntry {
-    /// The producer.
     pub producer_id: ProducerId,
-    /// Its newest epoch.
     pub producer_epoch: i16,
-    /// Its last batches under that epoch, oldest first, at most [`BATCHES_REMEMBERED`]. None after a marker with a new epoch.
+    /// The last batches in that epoch, oldest first, at most [`BATCHES_TO_RETAIN`]. Empty after a marker with
+    /// a new epoch.
     pub batches: VecDeque<RememberedBatch>,
-    /// Offset of the last record that it, or its transaction's coordinator, has written.
+    /// The offset of the producer's last record or marker.
     pub last_offset: Offset,
-    /// Timestamp of that. Milliseconds.
+    /// The timestamp of that record or marker.
     pub last_timestamp_ms: i64,
     /// Epoch of the coordinator that sent its last marker.
     pub coordinator_epoch: Option<i32>,
@@ -128,7 +126,7 @@ pub struct ProducerEntry {
 }
 
 impl ProducerEntry {
-    /// A producer of which only its last batches are known.
+    /// Creates an entry without transaction state from a producer's last batches.
     pub fn of_batches(
         producer_id: ProducerId,
         producer_epoch: i16,
@@ -146,7 +144,7 @@ impl ProducerEntry {
         }
     }
 
-    /// What a producer's first batch says of it.
+    /// Creates an entry from a producer's first batch.
     fn new(batch: &ProducerBatch) -> Self {
         let batches = VecDeque::with_capacity(usize::from(batch.base_sequence >= 0));
         let mut entry = Self::of_batches(batch.producer_id, batch.producer_epoch, batches);
@@ -154,7 +152,7 @@ impl ProducerEntry {
         entry
     }
 
-    /// Whether its last batches say all that is known of it.
+    /// Whether `from_batches` would reconstruct this entry exactly.
     pub fn is_told_by_batches(&self) -> bool {
         let last = self.batches.back().map(|batch| (batch.last_offset, batch.timestamp_ms));
         last == Some((self.last_offset, self.last_timestamp_ms))
@@ -187,26 +185,26 @@ impl ProducerEntry {
     }
 }
 
-/// What to do with a batch of an idempotent producer.
+/// The result of validating a batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SequenceCheck {
-    /// It is the next one: append it.
+    /// The batch continues the sequence.
     Append,
-    /// It is already there: this is what is remembered of it.
+    /// The batch is a duplicate of this one.
     Duplicate(RememberedBatch),
-    /// Its epoch is older than `current` (`INVALID_PRODUCER_EPOCH`).
+    /// The batch's epoch is older than `current` (`INVALID_PRODUCER_EPOCH`).
     StaleEpoch {
         /// The newest epoch known.
         current: i16,
     },
-    /// It does not continue the sequence (`OUT_OF_ORDER_SEQUENCE_NUMBER`).
+    /// The batch does not continue the sequence (`OUT_OF_ORDER_SEQUENCE_NUMBER`).
     OutOfOrder {
-        /// The sequence number that would.
         expected: i32,
     },
 }
 
-/// The producers of one partition. Clients choose their ids, so inserting one must be cheap in any order. Boxed, because most partitions have only a few.
+/// The producers of one partition. Clients choose their ids, so inserting one must be cheap in any order.
+/// Boxed, because most partitions have only a few.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
     known: BTreeMap<ProducerId, Box<Known>>,
@@ -215,8 +213,8 @@ pub struct ProducerStates {
 #[derive(Debug, Clone)]
 struct Known {
     entry: ProducerEntry,
-    /// When [`ProducerStates::expire`] first saw it as it is; `None` if it has appended since. Records may carry any timestamp, so expiry goes by this clock,
-    /// and a restart begins it anew.
+    /// The time of the first [`ProducerStates::expire`] call since the producer's last append. Expiry uses
+    /// this clock because record timestamps are arbitrary. A restart resets it.
     seen_ms: Option<MonotonicMs>,
 }
 
@@ -243,32 +241,28 @@ impl ProducerStates {
         self.known.values().map(|known| &known.entry)
     }
 
-    /// Whether no producer is known.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// Number of producers.
     pub fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// What is known about a producer.
     pub fn get(&self, id: ProducerId) -> Option<&ProducerEntry> {
         self.known.get(&id).map(|known| &known.entry)
     }
 
-    /// Stores an entry in place of what was known about its producer.
+    /// Inserts or replaces a producer's entry.
     pub fn put(&mut self, entry: ProducerEntry) {
         self.known.insert(entry.producer_id, Box::new(Known { entry, seen_ms: None }));
     }
 
-    /// Forgets a producer.
     pub fn remove(&mut self, id: ProducerId) {
         self.known.remove(&id);
     }
 
-    /// Decides about a batch of `record_count` records from a client. Changes nothing.
+    /// Validates a client batch of `record_count` records.
     pub fn check(&self, id: ProducerId, epoch: i16, base_sequence: i32, record_count: i32) -> SequenceCheck {
         let Some(entry) = self.get(id) else {
             return SequenceCheck::Append;
@@ -293,7 +287,7 @@ impl ProducerStates {
         }
     }
 
-    /// Notes a batch that the log has. Everything that is known of producers comes by this way.
+    /// Updates the state for a batch that was appended to the log.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         debug_assert!(batch.producer_id.0 >= 0);
         match self.known.entry(batch.producer_id) {
@@ -308,11 +302,12 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets the batches from `end` on. Answers which producers, in order of id, are no longer known by that, although they may have had batches before `end`
-    /// that are not remembered.
+    /// Removes the batches from `end` on. Returns the sorted ids of the producers that this removes entirely,
+    /// although they may have older batches in the log.
     ///
-    /// A producer of which something remains may be remembered with less than before, which does no harm: what it may send once more are its last batches
-    /// that were not acknowledged, at most [`BATCHES_REMEMBERED`], and the forgotten ones are the last of these.
+    /// A remaining producer may end up with fewer retained batches. That is harmless: it retries only its
+    /// last unacknowledged batches, at most [`BATCHES_TO_RETAIN`], and the removed ones are the newest of
+    /// those.
     pub fn truncate(&mut self, end: Offset) -> Vec<ProducerId> {
         let mut unknown = Vec::new();
         self.known.retain(|_, known| {
@@ -332,8 +327,8 @@ impl ProducerStates {
         unknown
     }
 
-    /// Forgets producers that have not appended for `expiration_ms`, as far as calls of this function can tell. Who has an open transaction stays: its end is yet
-    /// to come. Answers how many.
+    /// Removes the producers that have been idle for `expiration_ms`, as measured between calls of this
+    /// function, except those with an open transaction. Returns the number removed.
     pub fn expire(&mut self, now_ms: MonotonicMs, expiration_ms: i64) -> usize {
         let before = self.known.len();
         self.known.retain(|_, known| {
@@ -347,7 +342,8 @@ impl ProducerStates {
         before - self.known.len()
     }
 
-    /// Forgets the `count` producers whose last batches are the oldest, except those with an open transaction. Returns how many were forgotten.
+    /// Removes the `count` producers whose last batches are the oldest, except those with an open
+    /// transaction. Returns the number removed.
     pub fn evict_oldest(&mut self, count: usize) -> usize {
         let evictable = self.entries().filter(|entry| entry.transaction_start.is_none());
         let mut oldest: Vec<_> = evictable.map(|entry| (entry.last_offset, entry.producer_id)).collect();
@@ -368,20 +364,21 @@ impl ProducerStates {
     }
 }
 
-/// What producers were at an earlier end of the log: of those that have appended since, the state of then.
+/// A copy-on-write snapshot of the producer state at an earlier offset. Stores only the producers that have
+/// appended since.
 #[derive(Debug, Default)]
 pub(crate) struct EarlierProducers {
-    /// `None`: it was not known.
+    /// `None` if the producer was unknown at that offset.
     changed: AHashMap<ProducerId, Option<ProducerEntry>>,
 }
 
 impl EarlierProducers {
-    /// The producer is about to append.
+    /// Saves a producer's entry before its first change.
     pub fn keep(&mut self, id: ProducerId, now: &ProducerStates) {
         self.changed.entry(id).or_insert_with(|| now.get(id).cloned());
     }
 
-    /// The earlier end has moved behind this batch.
+    /// Advances the snapshot past this batch.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         match self.changed.get_mut(&batch.producer_id) {
             Some(Some(known)) => known.apply(batch),
@@ -390,12 +387,13 @@ impl EarlierProducers {
         }
     }
 
-    /// Whether nothing has changed since.
+    /// Whether no producer has appended since the snapshot.
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }
 
-    /// All producers as they were then, by id; `now` is what they are now. Those that have expired since are left out.
+    /// Returns all entries of the snapshot, sorted by id. Producers that have expired from `current` are
+    /// omitted.
     pub fn all(&self, now: &ProducerStates) -> Vec<ProducerEntry> {
         let then = |entry: &ProducerEntry| match self.changed.get(&entry.producer_id) {
             Some(changed) => changed.clone(),
@@ -404,7 +402,7 @@ impl EarlierProducers {
         now.entries().filter_map(then).collect()
     }
 
-    /// Bytes of memory held, but for what the entries hold.
+    /// The memory used, excluding the entries' own allocations.
     pub fn heap_bytes(&self) -> usize {
         self.changed.capacity() * size_of::<(ProducerId, Option<ProducerEntry>)>()
     }
@@ -516,7 +514,8 @@ mod tests {
     }
 
     proptest! {
-        /// A producer that sends batches in order, with repetitions of anything among the last five, gets each batch stored exactly once.
+        /// If a producer sends batches in order and retries any of the last five, each batch is stored
+        /// exactly once.
         #[test]
         fn retries_never_store_a_batch_twice(
             start in prop_oneof![Just(0i32), Just(i32::MAX - 20)],

@@ -1,8 +1,9 @@
-//! The read path: from memory if the batches are there, else from segment files (`read_cold`).
+//! The read path: from the tail cache if possible, otherwise from segment files (`read_cold`).
 //!
-//! A read that has to wait for the disk holds no lock: roll, retention, eviction, deletion and compaction go on meanwhile. What it planned is
-//! checked again afterwards. A read is repeated if a file of the log was swapped by compaction, truncated or recycled meanwhile, because it may have
-//! returned other bytes. A failed read is also repeated if its segment was deleted meanwhile: that file may be gone, or already shortened.
+//! A disk read holds no lock, so rolls, retention, eviction, deletion and compaction run concurrently, and
+//! the read is validated afterwards. It is retried if a file of the log was swapped, truncated or recycled,
+//! because it may have returned the wrong bytes. A failed read is also retried if its segment was deleted,
+//! because the file may be missing or already shortened.
 
 use crate::ReadOutcome;
 use crate::{
@@ -46,10 +47,10 @@ impl ReadOutcome {
     }
 }
 
-/// What a read needs to do next.
+/// The next step of a read.
 enum Step {
     Done(ReadOutcome),
-    /// Segment files are being exchanged.
+    /// Segment files are being swapped.
     AfterSwap,
     /// Read from this segment, which holds offsets below `end`.
     Cold {
@@ -59,19 +60,19 @@ enum Step {
     },
 }
 
-/// What one read is after.
+/// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     pub from: Offset,
     pub upper: Offset,
     pub max_bytes: usize,
     pub at_least_one: bool,
-    /// Also what lies before the log start offset and is still there.
+    /// Whether the read may start below the log start offset, if those batches still exist.
     pub is_for_replica: bool,
 }
 
 impl LogState {
-    /// Whether reads are served, and `offset` is within the log.
+    /// Checks that clients can read the log, and that `offset` is in range.
     pub(crate) fn check_read(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
         if let Some(why) = self.incompleteness() {
@@ -87,7 +88,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Whether reads of replicas are served, and `offset` is within what the log still has.
+    /// Checks that replicas can read the log, and that `offset` is within the locally stored batches.
     pub(crate) fn check_held(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
         let first = self.first_batch_offset();
@@ -101,7 +102,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Where the first batch begins that the log still has, or would begin.
+    /// The offset at which the locally stored batches begin. Never above the log start offset.
     pub(crate) fn first_batch_offset(&self) -> Offset {
         let first = self.segments.first().map(|segment| segment.base_offset);
         first.or(self.tail.first_offset()).unwrap_or(self.log_end).min(self.log_start)
@@ -122,14 +123,16 @@ impl LogState {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Reads whole batches from the one that holds `from` on, up to but excluding those that reach `upper` (a high watermark or last stable
-    /// offset), at most `max_bytes`; with `at_least_one` the first batch comes even if it is larger. Where the log has a gap, reading goes on
-    /// behind it. Fewer bytes than there are may come back: the caller asks again at `next_offset`.
+    /// Reads up to `max_bytes` of whole batches, starting with the one that contains `from` and stopping
+    /// before any that reaches `upper` (the high watermark or last stable offset). With `at_least_one`, the
+    /// first batch is returned even if it is larger. Gaps are skipped. The read may be short, in which case
+    /// the caller continues at `next_offset`.
     ///
-    /// Does not wait when the batches are in memory, nor for the bucket: see [`is_downloading`](Self::is_downloading).
+    /// Completes immediately if the batches are in memory, and never waits for the bucket: see
+    /// [`is_downloading`](Self::is_downloading).
     ///
     /// # Errors
-    /// [`ReadError::OffsetOutOfRange`] outside of log start and log end; see [`ReadError`].
+    /// [`ReadError::OffsetOutOfRange`] below the log start or above the log end; see [`ReadError`].
     pub async fn read(
         &self,
         from: Offset,
@@ -151,14 +154,14 @@ impl<D: Disk> PartitionLog<D> {
         if may_be_compacted { Box::pin(self.skip_placeholders(read, wanted)).await } else { Ok(read) }
     }
 
-    /// Placeholders are for replicas: some clients stall or crash on empty batches. A consumer gets them only if nothing else
-    /// would move its position to `upper`.
+    /// Placeholders are for replicas: some clients stall or crash on empty batches. A consumer gets them only
+    /// if nothing else would move its position to `upper`.
     async fn skip_placeholders(
         &self,
         mut read: ReadOutcome,
         wanted: Wanted,
     ) -> Result<ReadOutcome, ReadError> {
-        // The last records were lost, and given up.
+        // The last records were lost, and the loss was accepted.
         if read.bytes == 0 && wanted.from < wanted.upper && read.next_offset >= wanted.upper {
             return Ok(ReadOutcome::placeholders(wanted.from, wanted.upper));
         }
@@ -175,8 +178,9 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    /// As [`read`](Self::read), for another replica: from [`first_batch_offset`](Self::first_batch_offset) on. A replica has to have what lies in one batch, or one
-    /// segment, with the log start offset.
+    /// Like [`read`](Self::read), but for another replica, which may read from
+    /// [`first_batch_offset`](Self::first_batch_offset) on. A replica needs the whole batch or segment that
+    /// contains the log start offset.
     ///
     /// # Errors
     /// As [`read`](Self::read).
@@ -212,7 +216,7 @@ impl<D: Disk> PartitionLog<D> {
                 let next_missing = state.damage.within(wanted.from..wanted.upper).next();
                 (state.swaps, next_missing.map_or(wanted.upper, |missing| missing.start))
             };
-            // In a box: this future has kilobytes, which every read from memory would move about.
+            // Boxed, because this future takes kilobytes that every read from memory would otherwise move.
             let read =
                 Box::pin(self.inner.read_cold(&segment, end, is_active, swaps, Wanted { upper, ..wanted }))
                     .await;
@@ -228,9 +232,9 @@ impl<D: Disk> PartitionLog<D> {
             };
             match read {
                 Ok(Some(outcome)) => return Ok(outcome),
-                // The rest of the segment holds nothing at or after `from`: go on behind it.
+                // The segment has nothing at or after `from`, so continue with the next one.
                 Ok(None) => wanted.from = end.min(upper).max(wanted.from.next()),
-                // Retention or the partition's deletion was faster, which the next plan reports.
+                // The segment or the partition was deleted concurrently, which the next iteration reports.
                 Err(_) if !self.inner.has_segment(&segment) || !self.inner.state.borrow().is_online() => {}
                 Err(error) => {
                     self.inner.note_read_error(&error);
@@ -240,10 +244,11 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    /// Bytes of whole batches from `from` to `upper`, counted up to `cap`. Exact in memory, an estimate for what is only in segments.
+    /// The size of the whole batches in `from..upper`, capped at `cap`. Exact for cached batches, and
+    /// estimated for those only in segments.
     ///
     /// # Errors
-    /// Why `from` cannot be read, as [`read`](Self::read) would tell.
+    /// The error that [`read`](Self::read) would return for `from`.
     pub fn available_bytes(&self, from: Offset, upper: Offset, cap: usize) -> Result<usize, ReadError> {
         let (requested, from) = (from, self.past_gap(from));
         if requested < upper && upper <= from {
@@ -274,7 +279,7 @@ impl<D: Disk> PartitionLog<D> {
     }
 }
 
-/// About how many bytes of segments lie between two offsets; at least 1 if any.
+/// Estimates the segment bytes between two offsets. At least 1 if the range is not empty.
 fn cold_bytes(state: &LogState, from: Offset, to: Offset) -> usize {
     let mut bytes = 0u64;
     for (i, segment) in state.segments.iter().enumerate() {
@@ -313,7 +318,8 @@ impl<D: Disk> LogInner<D> {
         Ok(Step::Cold { segment, end, is_active })
     }
 
-    /// Lets the cache grow if it could hold a reader's lag, judging by the offsets that it has of this log.
+    /// Lets the cache grow if it could cover the reader's lag, which is estimated from this log's cached
+    /// offsets.
     fn note_cache_miss(&self, state: &LogState, from: Offset) {
         let Some(first) = state.tail.first_offset() else { return };
         let ratio = (state.log_end - from) as f64 / (state.log_end - first) as f64;
@@ -339,7 +345,7 @@ impl<D: Disk> LogInner<D> {
             if !fits || batch.end_offset() > wanted.upper {
                 break;
             }
-            // A commit that is not being written yet cannot be read yet.
+            // A commit becomes readable only when its write starts.
             let Some(slice) = cache.slice(batch.commit, batch.at, batch.size) else { break };
             outcome.bytes += slice.len();
             outcome.slices.push(slice);
@@ -348,19 +354,20 @@ impl<D: Disk> LogInner<D> {
         outcome
     }
 
-    /// Waits until compaction is not exchanging segment files of this log.
+    /// Waits until no swap or truncation of this log's files is in progress.
     pub(crate) async fn swap_over(&self) {
         self.shared.swapped.wait_until(|| !self.state.borrow().is_swapping).await;
     }
 
-    /// Whether an exchange of segment files has begun since there had been `swaps` of them, by compaction or because the log is truncated: what was read
-    /// meanwhile may be of files that do not belong together, or gone. Nothing of it may be kept for others.
+    /// Whether a swap, truncation or recycling has begun since the swap count was `swaps`. Data read in
+    /// between may come from inconsistent or deleted files, and must not be cached.
     pub(crate) fn was_disturbed(&self, swaps: u64) -> bool {
         let state = self.state.borrow();
         state.is_swapping || state.swaps != swaps
     }
 
-    /// Looks something up in segment files; again if they are swapped or recycled meanwhile, or if it fails while retention deletes some.
+    /// Runs `lookup` on segment files. Retries if they are swapped or recycled concurrently, or if it fails
+    /// while retention deletes a segment.
     pub(crate) async fn undisturbed<R>(
         &self,
         mut look_up: impl AsyncFnMut() -> Result<R, ReadError>,
@@ -389,13 +396,13 @@ impl<D: Disk> LogInner<D> {
         ))
     }
 
-    /// The same for background work. It avoids the cache of open files, which may hold a deleted one.
+    /// Opens a segment for background work. Bypasses the cache of open files, which may hold a deleted one.
     pub(crate) async fn open_uncached(&self, base_offset: Offset) -> DiskResult<SegmentReader<D>> {
         let file = self.shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::READ).await?;
         Ok(self.reader(Rc::new(file), base_offset).in_background())
     }
 
-    /// A segment's file may have holes, so it is read only through this.
+    /// Wraps a segment file. All reads must use this reader, because the file may have holes.
     pub(crate) fn reader(&self, file: Rc<D::File>, base_offset: Offset) -> SegmentReader<D> {
         SegmentReader::new(file, Rc::clone(&self.shared.retained), self.id, base_offset)
     }

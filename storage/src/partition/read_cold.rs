@@ -1,10 +1,10 @@
-//! Reading from segment files: aligned direct reads, ahead of readers that go on where they left off.
+//! Reads from segment files: aligned direct I/O, with read-ahead for sequential readers.
 //!
-//! All disk reads for readers pass one gate, so that however many there are the journal's writes do not queue behind them for long. What is read
-//! goes to readers as slices, without a copy, and never into the tail cache.
+//! All these reads share one I/O limit, so journal writes never queue behind them for long, regardless of the
+//! number of readers. Data is returned as slices without copying, and never enters the tail cache.
 //!
-//! The kernel's read-ahead with `sendfile` takes 1.6 to 2.4 times the processor time, and gives half to two thirds of
-//! the rate: `cargo bench -p storage --bench cold_read`.
+//! Kernel read-ahead with `sendfile` takes 1.6 to 2.4 times the CPU time, for half to two thirds of the
+//! throughput: `cargo bench -p storage --bench cold_read`.
 
 use std::{ops::Range, pin::pin, rc::Rc};
 
@@ -34,16 +34,16 @@ use crate::store::segment_files::SegmentKey;
 use crate::store::shared::{Shared, add};
 use crate::types::Offset;
 
-/// Most bytes that one read of a stranger takes from a segment, unless a single batch is larger.
+/// The maximum size of a read without read-ahead, unless a single batch is larger.
 const STRANGER_BYTES_MAX: usize = 2 << 20;
-/// Least bytes that it takes: smaller reads cost as much.
+/// The minimum size of such a read. Smaller reads cost the same.
 const STRANGER_BYTES_MIN: usize = 64 << 10;
-/// Read to find a batch's header from the index entry before it.
+/// The read size for finding a batch header from the preceding index entry.
 const HEADER_SEARCH_BYTES: u64 = 8 << 10;
 
 /// Part of a segment in memory.
 pub(crate) struct Chunk {
-    /// Where it starts in the segment. Bytes.
+    /// The byte position in the segment.
     start: u64,
     bytes: Bytes,
     /// See [`PieceContent::verified`].
@@ -51,7 +51,7 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// What it holds from `position` on.
+    /// The bytes from segment position `position` on.
     pub fn at(&self, position: u64) -> &[u8] {
         self.bytes.get(self.place(position)..).unwrap_or_default()
     }
@@ -61,14 +61,14 @@ impl Chunk {
     }
 }
 
-/// Whole batches of a chunk that a reader takes.
+/// The range of whole batches in a buffer that a read returns.
 struct Taken {
     start: usize,
     end: usize,
     next_offset: Offset,
-    /// The next batch is more than the reader wants or may see.
+    /// Whether the next batch exceeds the read's size or offset limit.
     is_full: bool,
-    /// What is wrong with the batch at `end`, if it is damaged.
+    /// The validation error of the batch at `end`, if any.
     problem: Option<&'static str>,
 }
 
@@ -77,11 +77,12 @@ struct Verifier<'a, D: Disk> {
     log: &'a LogInner<D>,
     /// The segment's offsets.
     offsets: Range<Offset>,
-    /// Where the batch before the next one ended, if that is known.
+    /// The end offset of the previous batch, if known.
     previous_end: Option<Offset>,
 }
 
-/// Takes what `wanted` asks for from a chunk, from `at` on, when `have` bytes were taken before.
+/// Selects and validates the batches for `params`, starting at index `start` of a buffer. `bytes_read` is the
+/// size of the result so far.
 fn take_batches<D: Disk>(
     Chunk { bytes, verified, .. }: &Chunk,
     at: usize,
@@ -100,7 +101,8 @@ fn take_batches<D: Disk>(
         let fits =
             bytes_before + batch.size() <= wanted.max_bytes || (bytes_before == 0 && wanted.at_least_one);
         taken.is_full = !is_skipped && (!fits || last_offset >= wanted.upper);
-        // Damaged offsets could make a batch look skipped or out of reach, and a reader would never get past it.
+        // Damaged offsets could make a batch look skipped or out of reach, and a reader would never get past
+        // it.
         if !taken.is_full || bytes_before == 0 && fits {
             let following = &bytes[taken.end + batch.size()..];
             taken.problem =
@@ -127,18 +129,18 @@ struct SegmentRead<'a, D: Disk> {
     log: &'a LogInner<D>,
     segment: &'a SegmentMeta,
     is_active: bool,
-    /// How often the log's segment files had been exchanged when this read was planned.
+    /// The log's swap count when the read was planned.
     swaps: u64,
     key: SegmentKey,
     file: SegmentReader<D>,
-    /// What a read that nobody planned takes. Bytes.
+    /// The size of a read without read-ahead.
     read_bytes: usize,
     now_ms: MonotonicMs,
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Reads from a segment file, of which the caller has learnt when the log's files had been exchanged `swaps` times. `None`: the segment holds nothing at
-    /// or after the wanted offset.
+    /// Reads from a segment file. `swaps` is the log's swap count when the caller looked up the segment.
+    /// Returns `None` if the segment has nothing at or after the requested offset.
     pub(super) async fn read_cold(
         &self,
         segment: &SegmentMeta,
@@ -157,7 +159,7 @@ impl<D: Disk> LogInner<D> {
         let mut window = left_off.as_ref().map_or(0, |reader| reader.window);
         let known = left_off.as_ref().and_then(|reader| match reader.segment == read.key {
             true => Some(reader.position),
-            // It has come to the end of the segment before.
+            // The reader has finished the previous segment.
             false => (wanted.from <= segment.base_offset).then_some(0),
         });
         if !wanted.at_least_one
@@ -215,7 +217,7 @@ impl<D: Disk> LogInner<D> {
         if outcome.slices.is_empty() && position >= segment.size {
             return Ok(None);
         }
-        // The next read relies on the batch before `position` ending where it begins.
+        // The next read assumes that the batch before `position` ends at `next_offset`.
         if !read.is_outdated() && verifier.previous_end == Some(outcome.next_offset) {
             let reader = Reader { segment: read.key, next_offset: outcome.next_offset, position, window };
             shared.read_ahead.borrow_mut().put_reader(reader, read.now_ms);
@@ -225,8 +227,9 @@ impl<D: Disk> LogInner<D> {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The size of the batch at `from`, if it is a large one that exceeds `max_bytes` and is only in a segment. Otherwise 0, also
-    /// after an error, which the read will report. A reader that takes at least one batch reserves this much memory first.
+    /// The size of the batch at `from`, if it is a large one that exceeds `max_bytes` and is only in a
+    /// segment. Otherwise 0, also after an error, which the read will report. A reader that takes at least
+    /// one batch reserves this much memory first.
     pub async fn oversized_batch_bytes(&self, from: Offset, max_bytes: usize) -> usize {
         let (log, from) = (&*self.inner, self.past_gap(from));
         if self.is_in_memory(from) || self.is_remote(from) {
@@ -272,14 +275,15 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         })
     }
 
-    /// Whether the log's segment files have been exchanged, or the log truncated, since the read was planned. It goes on to its end, but leaves nothing behind that others
-    /// would take for the segment's: what the log had left of others was forgotten when that began.
+    /// Whether the log's files were swapped or truncated since the read was planned. An outdated read runs to
+    /// completion, but must not add to the read-ahead cache, which the change has invalidated.
     fn is_outdated(&self) -> bool {
         self.log.was_disturbed(self.swaps)
     }
 
-    /// The size of the batch with offset `from`, at `known` or where the index says, if it is a large one that exceeds `max_bytes`. Reads
-    /// only its header: a fetch returns one such batch, however many of its partitions have one.
+    /// The size of the batch with offset `from`, if it is a large one that exceeds `max_bytes`. Uses
+    /// `known_position` or the index. Reads only the header, because a fetch returns at most one such batch
+    /// across all its partitions.
     async fn oversized_batch_bytes(
         &self,
         known: Option<u64>,
@@ -318,7 +322,8 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         Ok(None)
     }
 
-    /// Begins to read the piece at `position` and those that lie in the window behind it. Answers the window that the reader may have.
+    /// Starts reading the piece at `position` and those in the following window. Returns the granted window
+    /// size.
     fn read_ahead(&self, position: u64, window: usize, max_bytes: usize) -> usize {
         let shared = &self.log.shared;
         let ahead = &mut *shared.read_ahead.borrow_mut();
@@ -327,7 +332,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             return 0;
         }
         let window = window.min(window_max);
-        // Of a piece that is much larger than what a reader takes at a time, a slow reader would keep all in memory for a part.
+        // Limit the piece size, because a slow reader pins a whole piece while it consumes a small part.
         let piece_bytes =
             max_bytes.saturating_mul(4).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX).min(window_max / 2);
         let end = self.segment.size.min(position + (piece_bytes + window) as u64);
@@ -347,8 +352,8 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         window
     }
 
-    /// What the segment holds from `position` on, or from before it: a piece that is there, or else one that is read now. Answers too whether
-    /// it had to be waited for.
+    /// Returns a buffer that contains `position`, from the read-ahead cache or a new read, and whether the
+    /// call had to wait for it.
     async fn chunk_at(&self, position: u64) -> Result<(Chunk, bool), ReadError> {
         let shared = &self.log.shared;
         let (mut found, mut len) = (self.find(position), self.read_bytes);
@@ -358,9 +363,9 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
                 .log
                 .with_index(self.segment, self.is_active, |i| i.piece_end(position, bytes as u64, size))
                 .await?;
-            // A large batch is read at once, also if it cannot be kept.
+            // A large batch is fetched in a single read, even if it cannot be cached.
             len = end.map_or(len, |end| len.max(end.saturating_sub(position) as usize));
-            // Somebody else may have begun to read it meanwhile.
+            // Another reader may have started this piece during the await.
             found = self.find(position).or_else(|| {
                 let (end, ahead) = (end?, &mut *shared.read_ahead.borrow_mut());
                 let is_kept = !self.is_outdated() && ahead.make_room((end - position) as usize, self.now_ms);
@@ -394,7 +399,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         self.log.shared.read_ahead.borrow_mut().find(self.key, position, self.now_ms)
     }
 
-    /// What is in memory of the segment from `position` on.
+    /// The cached buffer that contains `position`, if its read has completed.
     fn chunk_in_memory(&self, position: u64) -> Option<Chunk> {
         let found = self.find(position)?;
         match found.read.peek()? {
@@ -405,7 +410,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         }
     }
 
-    /// More than `chunk` holds of the segment from `position` on, where it does not hold a whole batch.
+    /// Reads more data at `position`, where `buffer` does not hold a whole batch.
     async fn next_chunk(&self, chunk: &Chunk, position: u64) -> Result<Chunk, ReadError> {
         let have = chunk.at(position);
         if have.is_empty() {
@@ -424,7 +429,8 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         Ok(chunk)
     }
 
-    /// Where a piece of about `bytes` from `position` on should end for the next one to begin with a batch. Asks only an index that is in memory.
+    /// The batch boundary that ends a piece of about `bytes` from `position`. Uses the index only if it is in
+    /// memory.
     fn piece_end(&self, position: u64, bytes: usize) -> Option<u64> {
         let state = self.log.state.borrow();
         match self.is_active && state.is_active(self.segment.base_offset) {
@@ -436,7 +442,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         }
     }
 
-    /// The reading of a part of the segment, for whoever polls it.
+    /// Returns a future that reads `start..end` of the segment when polled.
     fn begin(&self, start: u64, end: u64) -> LocalBoxFuture<'static, DiskResult<Bytes>> {
         let (file, gate, len) = (self.file.clone(), self.log.shared.gates.clone(), (end - start) as usize);
         add(&self.log.shared.counters.cold_read_bytes, len as u64);
@@ -447,10 +453,10 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         .boxed_local()
     }
 
-    /// Begins to read a piece that others may come for too. The loop that reads ahead sees to it that it ends, whatever becomes of this reader:
-    /// else it would keep its place at the gate.
+    /// Starts reading a piece that other readers can share. The read-ahead loop drives it to completion even
+    /// if this reader is dropped; otherwise it would hold its I/O permit indefinitely.
     fn begin_piece(&self, ahead: &mut ReadAhead, (start, end): (u64, u64), is_ahead: bool) -> PieceRead {
-        assert!(!self.is_outdated(), "a piece that others come for is of the segment as it is");
+        assert!(!self.is_outdated(), "an outdated read must not cache a piece");
         let shared = &self.log.shared;
         let read = self.begin(start, end).map(|read| read.map(PieceContent::verify)).boxed_local();
         let read = ahead.insert(self.key, (start, end), is_ahead, read, self.now_ms);
@@ -459,7 +465,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         read
     }
 
-    /// Reads a part of the segment for this reader alone.
+    /// Reads part of the segment without caching it.
     async fn read_now(&self, position: u64, len: usize) -> Result<Chunk, ReadError> {
         let bytes = self.begin(position, position + len as u64).await?;
         if bytes.len() < len {
@@ -473,11 +479,11 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     }
 }
 
-/// Reads ahead until the store is closed: what readers have planned goes on while nobody waits for it.
+/// Drives read-ahead I/O in the background until the store is closed.
 pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageError> {
     let mut reading: FuturesUnordered<PieceRead> = FuturesUnordered::new();
     loop {
-        // An error is told to whoever comes for the piece.
+        // Errors are returned to the readers of the piece.
         reading.extend(shared.pieces_wanted.take());
         if shared.is_over() {
             shared.read_ahead.borrow_mut().clear();

@@ -21,8 +21,8 @@ impl<D: Disk> PartitionLog<D> {
         offset < state.log_start && offset >= state.visible_start() && self.past_gap(offset) == offset
     }
 
-    /// The local start instead of an offset between the last chunk and there. `log repair` leaves such a gap, and so does a restore
-    /// if uploads were disabled.
+    /// Maps an offset between the last chunk and the local start to the local start. `log repair` leaves such
+    /// a gap, and so does a restore if uploads were disabled.
     pub(super) fn past_gap(&self, offset: Offset) -> Offset {
         let state = self.inner.state.borrow();
         let is_in_gap = offset < state.log_start
@@ -55,7 +55,7 @@ impl<D: Disk> PartitionLog<D> {
         arrived.map(|()| Ok(reader))
     }
 
-    /// Whether a read at `offset` would return nothing because the bucket has yet to deliver.
+    /// Whether a read at `offset` would return nothing because its download is in progress.
     pub fn is_downloading(&self, offset: Offset) -> bool {
         self.is_remote(offset) && self.download(offset).is_pending()
     }
@@ -104,7 +104,8 @@ impl<D: Disk> PartitionLog<D> {
         Ok(reader.aborted(from..next_offset).ok_or(RemoteError::NoManifest)?)
     }
 
-    /// The first record that is only in the bucket and has at least this timestamp. Later records may be found, too.
+    /// The first record that is only in the bucket and has at least this timestamp. Later records may be
+    /// found, too.
     pub(super) async fn remote_record_at(
         &self,
         timestamp: i64,

@@ -1,4 +1,5 @@
-//! Opening one partition: what its directory holds, compared with the checkpoint, and completed by a CRC check of what lies behind it.
+//! Recovery of one partition: compares its directory with the checkpoint, and validates the batches written
+//! after the checkpoint.
 
 use crate::{
     disk::{BLOCK, Disk, DiskFile, Surveyed, SurveyedFile},
@@ -25,32 +26,35 @@ use std::{
     ops::ControlFlow,
 };
 
-/// What the recovery of a log's segments has found behind the checkpoint.
+/// The results of scanning a log's segments past the checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Batches that the journal may name instead of holding them, by base offset.
+    /// Summaries of the batches that the journal may reference instead of containing, by base offset.
     large: BTreeMap<Offset, [u8; 8]>,
-    /// The active segment's file goes on behind the last batch with something else.
+    /// Whether the active segment's file has trailing data after its last valid batch.
     is_untrimmed: bool,
-    /// There may be spans outside the log.
+    /// Whether there may be spans outside the log.
     has_spans: bool,
     /// Segments that do not continue the log.
     strays: Vec<Offset>,
-    /// Segments of which something was taken over that may never have been synced: the broker was killed, and the machine went on.
+    /// Segments with recovered data that may be unsynced, as after a process crash without a power failure.
     unsynced: Vec<Offset>,
 }
 
-/// The checksums of smaller batches are not compared with those that the journal names, which bounds the memory of a recovery. Bytes.
+/// Smaller batches are not compared with the summaries in the journal, which bounds the memory use of
+/// recovery.
 const LARGE_FROM_BYTES: usize = 4096;
 
-/// What is known of a log besides its checkpoint and its files.
+/// The inputs to a log's recovery, besides its checkpoint and files.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Evidence {
-    /// Behind it the journal holds all of the log, and a [recycled](super::recycle) segment may hold anything.
+    /// From this offset on, the journal contains all batches, and a [recycled](super::recycle) segment may
+    /// contain stale data.
     pub proven_end: Option<Offset>,
     /// The journal has nothing from this offset on.
     pub journal_end: Offset,
-    /// The journal has the log from offset 0, so a gap between segments is a lost file even without a checkpoint.
+    /// The journal has the log from offset 0, so a gap between segments is a lost file even without a
+    /// checkpoint.
     pub is_journaled: bool,
     pub closure: Closure,
 }
@@ -69,9 +73,9 @@ pub(crate) enum Closure {
 
 /// Why a partition cannot be opened.
 pub(crate) enum LogFault {
-    /// Its data is damaged: it goes offline, the others work.
+    /// The partition is damaged and goes offline. Other partitions are unaffected.
     Damaged(String),
-    /// The disk fails: nothing works.
+    /// A disk error, which fails the whole store.
     Storage(StorageError),
 }
 
@@ -82,7 +86,8 @@ impl<E: Into<StorageError>> From<E> for LogFault {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Brings the log to what its segments hold, of which `directory` tells the files, if there is one. Answers how many bytes had to be checked.
+    /// Recovers the log from its segments. `directory` is the listing of its directory, if that exists.
+    /// Returns the number of bytes scanned.
     pub(crate) async fn recover(
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
@@ -90,7 +95,8 @@ impl<D: Disk> LogInner<D> {
         Evidence { proven_end, journal_end, is_journaled, closure }: Evidence,
     ) -> Result<u64, LogFault> {
         let names = || directory.iter().flat_map(|found| &found.files).map(|file| file.name.as_str());
-        // The log was offline during an earlier start, whose journal is gone: neither that nor a clean shutdown says where the log ends.
+        // Salvaged files mean that the log was offline during an earlier run, whose journal is gone. Neither
+        // the journal nor a clean shutdown then determines the log's end.
         let has_salvaged = names().any(is_salvaged);
         let closure = if has_salvaged { Closure::Crash } else { closure };
         let is_recycled = names().any(|name| name == MARK_FILE) && !has_salvaged && closure != Closure::Clean;
@@ -124,7 +130,7 @@ impl<D: Disk> LogInner<D> {
         if let Some(checkpoint) = checkpoint.filter(|_| records_integrity) {
             self.compare_segments(&mut segments, checkpoint).await?;
         }
-        // The others were cut to their size before the next one was begun.
+        // Only the last segment can have stale data: the others were trimmed before the roll.
         let last = segments.last().map(|last| last.base_offset).filter(|_| is_recycled);
         let limit = |segment: &SegmentMeta| proven_end.filter(|_| Some(segment.base_offset) == last);
         let from = {
@@ -156,8 +162,8 @@ impl<D: Disk> LogInner<D> {
             }
         };
         let mut scanned_bytes = 0;
-        // Less than a block is the padding of the last write, but may hold small batches. In format version 1 the journal has those too.
-        // A later segment continues the log only behind all of this one.
+        // A remainder of less than a block is usually padding, but may hold small batches. In format version
+        // 1, the journal has those too. If a later segment exists, this one must be scanned completely.
         let unscanned = if segments.is_empty() && !records_integrity { BLOCK as u64 } else { 1 };
         let unscanned = unscanned.min(self.shared.config.large_batch_bytes as u64);
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= unscanned;
@@ -180,7 +186,7 @@ impl<D: Disk> LogInner<D> {
             has_grown && closure == Closure::Clean && checkpoint.is_some() && records_integrity;
         // Retention and compaction may have left gaps since. A replica fetches these records again instead.
         let is_dense = is_trusted && (!is_stale || self.state.borrow().can_start_over());
-        // Segments that no checkpoint knows of: written after the last one, or all if there is none.
+        // Scan the segments created after the checkpoint, or all of them if there is no checkpoint.
         let mut partly_read = None;
         let salvages = !is_dense && records_integrity && !self.state.borrow().can_start_over();
         for segment in segments {
@@ -196,7 +202,8 @@ impl<D: Disk> LogInner<D> {
             };
             if !is_next {
                 if is_trusted || segment.size == 0 {
-                    // A crash leaves only segments that the journal reaches, because it is released behind a checkpoint.
+                    // A crash leaves only segments that the journal reaches, because commits are released
+                    // only after a checkpoint.
                     let is_unexplained =
                         segment.size > 0 && segment.base_offset > written_end.max(journal_end);
                     is_stale |= is_unexplained && closure == Closure::Crash && records_integrity;
@@ -230,8 +237,9 @@ impl<D: Disk> LogInner<D> {
         Ok(scanned_bytes)
     }
 
-    /// Takes all of a closed segment's file into the log, so that a repair salvages the batches after its damage.
-    /// Their transactions, producers and leader epochs are applied now, before those of the segment at `end`.
+    /// Adds the whole file of a closed segment to the log and marks it as corrupt, so that a repair salvages
+    /// the batches after the damage. Their transactions, producers and leader epochs are applied now, before
+    /// those of the segment at `end`.
     async fn leave_to_repair(&self, file: &SegmentMeta, end: Offset) -> Result<(), StorageError> {
         tracing::error!(path = %self.segment_file(file.base_offset, "log").display(), "a segment is damaged");
         self.state.borrow_mut().gaps_allowed(end);
@@ -256,7 +264,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// The segment files of the directory with their sizes, in order. Takes a directory of a deleted or unknown topic out of the way.
+    /// Returns the directory's segments with their file sizes, in order. A directory of a deleted or unknown
+    /// topic is moved out of the way.
     async fn list_segments(
         &self,
         found: Surveyed,
@@ -264,7 +273,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<Vec<SegmentMeta>, LogFault> {
         let disk = &self.shared.disk;
         let directory = self.directory();
-        // The checkpoint says whose segments these are.
+        // A checkpoint with an active segment proves that the directory belongs to this log.
         let is_known = checkpoint.is_some_and(|checkpoint| checkpoint.active.is_some());
         let status = |topic_id| (self.shared.config.topic_status)(TopicIdPartition { topic_id, ..self.id });
         match found.content.and_then(|bytes| parse_metadata(&bytes)) {
@@ -297,21 +306,22 @@ impl<D: Disk> LogInner<D> {
         Ok(segments_in(&files, ""))
     }
 
-    /// What is in the log's directory, which exists.
+    /// Lists the log's directory, which must exist.
     pub(crate) async fn survey(&self) -> Result<Surveyed, StorageError> {
         let found = self.shared.disk.survey(vec![self.directory()], METADATA_FILE).await?;
-        Ok(found.into_iter().next().expect("one directory was asked for"))
+        Ok(found.into_iter().next().expect("one directory was requested"))
     }
 
-    /// How much of the active segment is known. Bytes.
+    /// The recovered size of the active segment so far.
     fn active_bytes(&self) -> u64 {
         self.state.borrow().segments.last().map_or(0, |active| active.size)
     }
 
-    /// Takes over the whole batches that lie behind the active segment's known end, and cuts the file behind them. Answers how many
-    /// bytes, and whether that was all of the file.
+    /// Recovers the valid batches after the known end of the active segment, and schedules the rest of the
+    /// file for trimming. Returns their size, and whether they reach the end of the file.
     ///
-    /// `is_dense` says that the batches must continue the log without a gap, as all do that were not compacted. None is taken from `limit` on.
+    /// With `is_dense`, batches must continue the log without a gap, as they do unless compacted. Batches
+    /// from `limit` on are ignored.
     pub(super) async fn extend_from(
         &self,
         file_bytes: u64,
@@ -339,7 +349,7 @@ impl<D: Disk> LogInner<D> {
         .await?;
         let is_complete = scanned.end == ScanEnd::Complete;
         if !is_complete && limit.is_some() {
-            // If the segment was being closed, its index files tell of batches that were not taken.
+            // If the segment was being rolled, its index files cover batches that were not recovered.
             remove_index(&self.shared.disk, &self.directory(), known.base_offset).await?;
         }
         // Less than a block is the padding of the last write; the next one rewrites that block.
@@ -350,7 +360,7 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-/// The segments among those `files` whose names have this `ending`, in order.
+/// Returns the segments among the `files` whose names end in `extension`, in order.
 pub(super) fn segments_in(files: &[SurveyedFile], ending: &str) -> Vec<SegmentMeta> {
     let with_suffix = |suffix: &'static str| {
         files.iter().filter_map(move |file| {
@@ -373,28 +383,30 @@ pub(super) fn segments_in(files: &[SurveyedFile], ending: &str) -> Vec<SegmentMe
     segments
 }
 
-/// What is left to be done about what was found.
+/// Follow-up work after the segment scan.
 impl<D: Disk> LogInner<D> {
     fn note_findings<R>(&self, note: impl FnOnce(&mut Findings) -> R) {
         note(self.findings.borrow_mut().get_or_insert_default());
     }
 
-    /// A segment's file is not part of the log.
+    /// Records a segment file that is not part of the log.
     pub(super) fn note_stray(&self, base_offset: Offset) {
         self.note_findings(|findings| findings.strays.push(base_offset));
     }
 
-    /// What the segments have of a large batch that the journal only names, if it was found behind the checkpoint.
+    /// The summary of the large batch at `base_offset`, if it was recovered from a segment past the
+    /// checkpoint.
     pub(crate) fn found_large_batch(&self, base_offset: Offset) -> Option<[u8; 8]> {
         self.findings.borrow().as_ref()?.large.get(&base_offset).copied()
     }
 
-    /// Whether [`sync_findings`](Self::sync_findings) has something to do.
+    /// Whether [`sync_recovered`](Self::sync_recovered) has any work.
     pub(crate) fn has_unsynced_findings(&self) -> bool {
         self.findings.borrow().as_ref().is_some_and(|findings| !findings.unsynced.is_empty())
     }
 
-    /// Syncs what recovery has taken over from segments behind the checkpoint: it counts as written, so no flush does it.
+    /// Syncs the data recovered from segments past the checkpoint. It counts as written, so no flush would
+    /// sync it.
     pub(crate) async fn sync_findings(&self) -> Result<(), StorageError> {
         let unsynced = match &mut *self.findings.borrow_mut() {
             Some(findings) => std::mem::take(&mut findings.unsynced),
@@ -409,7 +421,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Ends the spans that a deletion or a truncation has left, and those that the journal replays.
+    /// Discards the spans left by a deletion or truncation, and those that the journal replays.
     async fn trim_spans(&self) -> Result<(), StorageError> {
         let (start, end, is_kept) = {
             let state = self.state.borrow();
@@ -426,8 +438,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Takes away what the segments hold besides the log: before anything is written behind it, and not before it is known that nothing
-    /// acknowledged is missing.
+    /// Removes trailing data and stray segments. Must run before the next segment write, but only after
+    /// recovery has determined whether acknowledged data is missing.
     pub(crate) async fn trim_findings(&self) -> Result<(), StorageError> {
         if self.findings.borrow().as_ref().is_some_and(|findings| findings.has_spans) {
             Box::pin(self.trim_spans()).await?;
@@ -439,7 +451,7 @@ impl<D: Disk> LogInner<D> {
             None => return Ok(()),
         };
         let active = self.state.borrow().segments.last().copied();
-        // What follows an incomplete log may be records that nobody else has.
+        // The data after an incomplete log may include records that no other replica has.
         let is_kept = self.state.borrow().damage.is_incomplete;
         match active.filter(|active| is_untrimmed && !active.is_corrupt) {
             Some(active) if is_kept => self.part_from_untrimmed(active.base_offset, active.size).await?,

@@ -1,4 +1,5 @@
-//! The part of opening a partition that deals with damage: files that the checkpoint lists, and batches salvaged by an earlier start.
+//! Damage handling during recovery: validates files against the checkpoint, and replays batches salvaged by
+//! an earlier run.
 
 use crate::{
     disk::{Disk, DiskFile, OpenMode, remove_slowly},
@@ -22,7 +23,8 @@ use protocol::records::iter_batches;
 use std::{collections::BTreeSet, ops::ControlFlow};
 
 impl<D: Disk> LogInner<D> {
-    /// Makes `segments`, the files that were found, agree with the checkpoint. One that is absent or has another size is corrupt.
+    /// Reconciles `segments`, the files found on disk, with the checkpoint. A segment that is missing or has
+    /// the wrong size is marked as corrupt.
     pub(super) async fn compare_segments(
         &self,
         segments: &mut Vec<SegmentMeta>,
@@ -44,7 +46,7 @@ impl<D: Disk> LogInner<D> {
             for listed in &integrity.closed {
                 let file = find(&found, listed.base_offset);
                 let (is_corrupt, has_aborted) = (listed.is_corrupt, listed.has_aborted);
-                // The first segment stays even if it is empty: its name says where the log begins.
+                // The first segment is kept even if it is empty, because its name records the log's start.
                 if listed.size_after_swap.is_some() && is_swapped && (file.is_some() || !segments.is_empty())
                 {
                     segments.extend(file.map(|file| SegmentMeta {
@@ -67,7 +69,7 @@ impl<D: Disk> LogInner<D> {
                     ..file
                 });
             }
-            // Retention was removing them.
+            // Retention was deleting these segments.
             for unlisted in found.iter().filter(|file| find(&integrity.closed, file.base_offset).is_none()) {
                 self.note_stray(unlisted.base_offset);
             }
@@ -86,8 +88,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Format version 1 does not record which segments have a transaction index. Those that have lost their other indexes may have lost
-    /// it, too: each gets an empty one, which is rebuilt when it is needed.
+    /// Format version 1 does not record which segments have a transaction index. Those that have lost their
+    /// other indexes may have lost it, too: each gets an empty one, which is rebuilt when it is needed.
     pub(super) async fn suspect_transaction_indexes(
         &self,
         closed: &mut [SegmentMeta],
@@ -128,7 +130,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Appends the batches that an earlier start could not replay, as far as they continue the log. Returns why some do not.
+    /// Appends the batches that an earlier recovery could not replay, as far as they continue the log.
+    /// Returns the reason if some do not.
     pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, LogFault> {
         for (path, bytes) in self.read_salvaged().await? {
             if !self.state.borrow().records_integrity && self.contradicts_end(&bytes).await? {
@@ -147,7 +150,7 @@ impl<D: Disk> LogInner<D> {
                 };
                 let (base, batch_epoch) =
                     (Offset(batch.base_offset()), Some(LeaderEpoch(batch.leader_epoch())));
-                // An older release ignores these files, and may have gone on without them.
+                // An older release ignores these files, and may have continued the log without them.
                 if base < end || batch_epoch < epoch {
                     continue;
                 }
@@ -172,7 +175,8 @@ impl<D: Disk> LogInner<D> {
         Ok(None)
     }
 
-    /// Whether the log's last offset is in another batch than in `salvaged`, as after an older release has continued the log.
+    /// Whether the log's last batch differs from the batch with that offset in `salvaged`, as after an older
+    /// release has continued the log.
     async fn contradicts_end(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
         let (end, last, may_be_cleaned) = {
             let state = self.state.borrow();
@@ -203,7 +207,8 @@ impl<D: Disk> LogInner<D> {
         self.extend_from(batches.len() as u64, None, false).await.map(drop)
     }
 
-    /// Removes the salvaged batches of a log that has taken them all. Its checkpoint must be durable.
+    /// Removes the salvaged files once all their batches are in the log. The log's checkpoint must be
+    /// durable.
     pub(crate) async fn remove_salvaged(&self) -> Result<(), StorageError> {
         if !self.state.borrow().is_online() || self.state.borrow().damage.is_incomplete {
             return Ok(());
@@ -214,7 +219,8 @@ impl<D: Disk> LogInner<D> {
         Ok(self.shared.disk.sync_dir(&self.directory()).await?)
     }
 
-    /// Sets aside all segments of a replica that cannot be opened, and starts it again as an empty log that is incomplete.
+    /// Quarantines all segments of a replica that cannot be opened, and resets it to an empty, incomplete
+    /// log.
     pub(crate) async fn start_over(&self, why: &str) -> Result<(), StorageError> {
         self.findings.take();
         self.preserve_spans_at_start(Place::MIN..Place::MAX).await?;
@@ -223,13 +229,13 @@ impl<D: Disk> LogInner<D> {
             let state = self.state.borrow();
             let mut fresh = LogState::new(state.config.clone(), state.high_watermark_mode);
             fresh.format_changed(true);
-            // The journal's entries belong to the log that is given up.
+            // The journal's entries belong to the discarded log.
             fresh.recreated_after(u64::MAX);
             fresh
         };
         self.state.replace(fresh);
 
-        // The next start would complete an interrupted swap, over the segments of the new log.
+        // Include swap files, or the next startup would complete the swap over the segments of the new log.
         let is_of_segment = |name: &str| {
             is_of_swap(name) || parse_file_name(name).is_some_and(|(_, suffix)| !suffix.contains('.'))
         };
@@ -239,8 +245,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond its end. Replication cannot
-    /// detect that, because the log ends in the right epoch.
+    /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond
+    /// its end. Replication cannot detect that, because the log ends in the right epoch.
     pub(crate) async fn was_truncated_after(
         &self,
         checkpoint: &PartitionCheckpoint,
@@ -266,7 +272,7 @@ impl<D: Disk> LogInner<D> {
         Ok(scanned.await.is_ok_and(|scanned| scanned.end == ScanEnd::Stopped))
     }
 
-    /// Records may have followed the end of the log.
+    /// Records that acknowledged records may have been lost after the end of the log.
     pub(crate) fn mark_incomplete(&self, why: &str) {
         let mut state = self.state.borrow_mut();
         tracing::error!(

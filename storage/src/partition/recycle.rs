@@ -1,11 +1,14 @@
-//! Segments made of files that retention has let go of. Writing over old bytes is up to twice as fast as writing into new space, which the file system has to
-//! note with each sync.
+//! Reuses the files of deleted segments for new ones. Overwriting is up to twice as fast as writing to new
+//! space, for which each sync must also commit file system metadata.
 //!
-//! A file stays with its partition, so nobody's records come into another's directory. While it waits it has the name of a deleted file, and a start removes it.
+//! A file stays with its partition, so records never end up in another partition's directory. A spare file is
+//! named like a deleted one, and is removed at startup.
 //!
-//! Until such a segment is closed, old bytes lie behind its end. They are what producers once sent, and may look like anything, also like the next batch with
-//! a right checksum. So the file [`MARK_FILE`] tells recovery not to judge by looks: behind the checkpoint it takes from the last segment only what reaches up to
-//! the last large batch that the journal names. All of that was durable before it was named, and what was acknowledged behind it is in the journal itself.
+//! Until a recycled segment is closed, stale bytes follow its end. Producers chose those bytes, so they may
+//! even look like the next batch, with a valid checksum. If [`RECYCLED_MARKER_FILE`] exists, recovery
+//! therefore accepts data past the checkpoint in the last segment only up to the last large batch that the
+//! journal references. That data was durable before the reference, and all later acknowledged batches are in
+//! the journal itself.
 
 use crate::{
     disk::{DELETED_ENDING, Disk, DiskFile, DiskResult, OpenMode},
@@ -18,13 +21,14 @@ use crate::{
 };
 use std::path::PathBuf;
 
-/// An empty file in the directory of a partition whose last segment may have old bytes behind its end.
+/// An empty file in the directory of a partition whose last segment may have stale bytes after its end.
 pub(crate) const MARK_FILE: &str = "recycled";
-/// Files are kept only while so many times `low_space_bytes` are free.
+/// Spare files are kept only while the free space is at least this multiple of `low_space_bytes`.
 const FREE_SPACE_FACTOR: u64 = 4;
 
 impl<D: Disk> LogInner<D> {
-    /// Whether the log will soon need a file like that of this deleted segment, and the volume has room for it.
+    /// Whether the log will soon need a file like that of this deleted segment, and the volume has space for
+    /// it.
     pub(crate) fn wants_spare(&self, segment: &SegmentMeta) -> bool {
         self.suits_recycling(segment)
             && self.shared.spares.borrow().is_wanted(self.index)
@@ -42,7 +46,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Gives a spare file the name of the segment that follows `closed`, if there is one; answers whether. Durable after a sync of the directory.
+    /// Renames a spare file, if there is one, to the segment that follows `closed`. Returns whether it did.
+    /// The caller must sync the directory.
     pub(super) async fn recycle(&self, closed: &SegmentMeta, base_offset: Offset) -> DiskResult<bool> {
         let Shared { disk, spares, now_ms, .. } = &*self.shared;
         if !self.suits_recycling(closed) {
@@ -51,7 +56,7 @@ impl<D: Disk> LogInner<D> {
         let spare = spares.borrow_mut().filled(self.index, now_ms.get());
         let Some(spare) = spare.map(|spare| self.spare_file(spare.base_offset)) else { return Ok(false) };
         let renamed: DiskResult<bool> = async {
-            // A backup made of hard links must stay as it is.
+            // A hard-link backup must not be overwritten.
             if disk.open(&spare, OpenMode::READ).await?.is_shared().await? {
                 return Ok(false);
             }
@@ -66,7 +71,7 @@ impl<D: Disk> LogInner<D> {
                 add(&self.shared.counters.recycled_segments, 1);
                 Ok(true)
             }
-            // Its name has said that anybody may remove it.
+            // A spare file is named like a deleted one, so it may have been removed.
             Err(error) if error.is_not_found() => Ok(false),
             unused => {
                 let given_back = disk.give_back(&spare).await;
@@ -75,7 +80,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Whether a segment is about as large as the log's next one will be, and that is worth the trouble.
+    /// Whether a segment is about as large as the log's next one will be, and large enough to be worth
+    /// recycling.
     fn suits_recycling(&self, segment: &SegmentMeta) -> bool {
         let config = &self.state.borrow().config;
         let least = self.shared.config.recycle_from_bytes.max(config.segment_bytes / 2);
@@ -90,7 +96,7 @@ impl<D: Disk> LogInner<D> {
 }
 
 impl<D: Disk> Shared<D> {
-    /// How far back it counts that a log has filled segments: not at all while space is short. Milliseconds.
+    /// The time window in which filled segments count as demand for spare files. Zero while space is low.
     fn recycle_ms(&self) -> i64 {
         if self.has_plenty_of_space() { self.config.recycle_ms } else { 0 }
     }
@@ -100,7 +106,8 @@ impl<D: Disk> Shared<D> {
             && self.switches.low_space.get().is_none()
     }
 
-    /// Removes all spare files at a clean shutdown, including those that were being given back: they hold deleted records.
+    /// Removes all spare files at a clean shutdown, including those being deleted in the background, because
+    /// they hold deleted records.
     pub(crate) async fn remove_spares(&self) -> DiskResult<()> {
         let logs: Vec<_> = self.logs.borrow().iter().flatten().cloned().collect();
         for log in logs.iter().filter(|log| log.state.borrow().deleted_segments > 0) {
@@ -117,15 +124,15 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
-    /// Gives back the spare files that will not be needed soon.
+    /// Deletes the spare files that will not be needed soon.
     pub(crate) async fn expire_spares(&self) -> DiskResult<()> {
         let surplus = self.spares.borrow_mut().expire(self.now_ms.get(), self.recycle_ms());
         let _counted = self.reservations.keep_counting(surplus.iter().map(|(_, file)| file.bytes).sum());
         for (index, file) in surplus {
-            // Those of a deleted log go with its directory.
+            // The spare files of a deleted log are removed with its directory.
             let Some(log) = self.log(index) else { continue };
             let path = log.spare_file(file.base_offset);
-            // Giving back takes seconds, in which producers could run out of space.
+            // Background deletion takes seconds, during which producers could run out of space.
             or_gone(match self.has_plenty_of_space() {
                 true => self.disk.give_back(&path).await,
                 false => self.disk.remove(&path).await,

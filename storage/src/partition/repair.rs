@@ -1,7 +1,8 @@
-//! Rewrites a damaged segment from its own intact batches and those of other replicas. See [`damage`](super::damage) for the terms.
+//! Rewrites a damaged segment from its own intact batches and those of other replicas. See
+//! [`damage`](super::damage) for the terms.
 //!
-//! The new file replaces the old one as a compacted segment does. A corrupt file keeps a hard link, `<base offset>.log.damaged`, until the
-//! replica is whole again.
+//! The new file is swapped in like a compacted segment. A corrupt file is kept as a hard link,
+//! `<base offset>.log.damaged`, until the replica is fully repaired.
 
 use crate::{
     data_dir::FormatVersion,
@@ -26,38 +27,41 @@ use std::{ops::Range, rc::Rc};
 
 const WRITE_BYTES: usize = 256 << 10;
 
-/// What other replicas have at an offset.
+/// The result of fetching records from other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fetched {
-    /// All batches that there are below `next_offset`; none where compaction or retention has removed them.
+    /// All batches from the requested offset up to `next_offset`. Empty if compaction or retention has
+    /// removed them.
     Records {
         /// Whole batches.
         batches: Bytes,
-        /// Where to go on.
+        /// The offset for the next fetch.
         next_offset: Offset,
     },
     /// No reachable replica has the records below `until`.
     Unavailable {
-        /// Where to go on.
+        /// The offset for the next fetch.
         until: Offset,
     },
 }
 
-/// The other replicas of a partition. The source makes sure that they have this log's history.
+/// The other replicas of a partition. The implementation must ensure that they share this log's history.
 #[allow(async_fn_in_trait, reason = "sources belong to one executor; no caller wants a Send bound")]
 pub trait RecordSource {
-    /// The first records of `offsets`, from any replica.
+    /// Fetches the first records of `offsets` from any replica.
     async fn fetch(&self, offsets: Range<Offset>) -> Fetched;
 
-    /// The same, from a leader that is not damaged. `None` if its log ends before `offsets`.
+    /// Fetches the first records of `offsets` from an undamaged leader. Returns `None` if its log ends before
+    /// `offsets`.
     async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<Fetched>;
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Repairs as much of a log as `source` allows at present. Does nothing before format version 2, which records what is missing.
+    /// Repairs as much of a log as `source` currently allows. Does nothing before format version 2, which is
+    /// needed to record missing offsets.
     ///
     /// # Errors
-    /// The log is not available, or there is no space for a new segment. What was repaired stays so.
+    /// The log is not available, or there is no space for a new segment. Completed repairs are kept.
     pub async fn repair(&self, log: &PartitionLog<D>, source: &impl RecordSource) -> Result<(), ReadError> {
         if self.format_version() < FormatVersion::V2 {
             return Ok(());
@@ -76,7 +80,7 @@ impl<D: Disk> ShardStore<D> {
         self.align(log, source).await
     }
 
-    /// Replaces the segments of a mixed log with the leader's records, in order, once nothing else is wrong with it.
+    /// Replaces the segments of a mixed log with the leader's records, in order, once it has no other damage.
     async fn align(&self, log: &Rc<LogInner<D>>, source: &impl RecordSource) -> Result<(), ReadError> {
         let mixed_below = log.state.borrow().damage.mixed_below;
         if mixed_below == Offset::ZERO || log.next_damaged(Offset::ZERO).is_some() {
@@ -103,8 +107,8 @@ impl<D: Disk> ShardStore<D> {
         self.keep_mixed(&PartitionLog { inner: log.clone() }).await
     }
 
-    /// Has a compacted log aligned with its leader's, because it has fallen back: other replicas may have removed the tombstones of keys that
-    /// it still has. Does nothing to any other log.
+    /// Schedules the alignment of a stale compacted log with its leader's, because other replicas may have
+    /// removed the tombstones of keys that it still has. Does nothing for other logs.
     ///
     /// # Errors
     /// The log cannot be flushed, or the checkpoint cannot be written.
@@ -126,7 +130,7 @@ impl<D: Disk> ShardStore<D> {
         .await
     }
 
-    /// Accepts a mixed log as it is, because it has become the one that the other replicas follow.
+    /// Accepts a mixed log unchanged, because the other replicas now follow it.
     ///
     /// # Errors
     /// The checkpoint cannot be written.
@@ -137,7 +141,8 @@ impl<D: Disk> ShardStore<D> {
         .await
     }
 
-    /// Rewrites one segment: its missing parts from `source`, or with `is_replaced` all of it from the leader. False: nothing has changed.
+    /// Rewrites one segment, fetching its missing parts from `source`, or all of it from the leader if
+    /// `from_leader` is set. Returns false if nothing changed.
     async fn rewrite(
         &self,
         log: &Rc<LogInner<D>>,
@@ -174,7 +179,7 @@ impl<D: Disk> ShardStore<D> {
             if new.needs_modification_time() {
                 self.shared.disk.set_modified(&path, new.modified_ms).await?;
             }
-            // A transaction index that is left out is rebuilt when it is needed.
+            // An omitted transaction index is rebuilt on demand.
             let keeps_index = segment.has_aborted && !is_replaced && !outcome.is_mixed;
             let aborted = if keeps_index { log.read_aborted(&segment, offsets.end).await? } else { None };
             new.has_aborted = has_abort_marker || segment.has_aborted && !outcome.missing.is_empty();
@@ -191,7 +196,7 @@ impl<D: Disk> ShardStore<D> {
         };
         let swapped = swapped.await;
         if !matches!(swapped, Ok(true)) {
-            // What stays after a failure goes with the next start.
+            // If removal fails, the next startup removes the file.
             let _ = self.shared.disk.remove(&path).await;
             return swapped;
         }
@@ -219,7 +224,8 @@ impl<D: Disk> LogInner<D> {
         })
     }
 
-    /// Whether there are `offsets`, and all of them are below the log start. Other replicas need not have those.
+    /// Whether `offsets` is not empty and entirely below the log start. Other replicas need not have such
+    /// records.
     fn is_deleted(&self, offsets: Range<Offset>) -> bool {
         !offsets.is_empty() && offsets.end <= self.state.borrow().log_start
     }
@@ -255,16 +261,16 @@ impl<D: Disk> LogInner<D> {
     }
 }
 
-/// What a rewritten segment changes about the log's damage.
+/// The effect of a segment rewrite on the log's damage.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RepairOutcome {
-    /// What the old file lacks of the segment's offsets.
+    /// The offsets missing from the old file.
     pub lacked: Vec<Range<Offset>>,
-    /// What the new one lacks.
+    /// The offsets missing from the new file.
     pub missing: Vec<Range<Offset>>,
     /// The end of the last gap that is not damage.
     pub gaps_below: Offset,
-    /// It has records of another replica, and either may have been compacted.
+    /// Whether the new file includes another replica's records, and either log may have been compacted.
     pub is_mixed: bool,
 }
 
@@ -272,7 +278,7 @@ pub(crate) struct RepairOutcome {
 struct Rewrite<'a, D: Disk> {
     log: &'a LogInner<D>,
     output: Output<D>,
-    /// The segment's offsets that are still to be dealt with.
+    /// The offsets of the segment that are not processed yet.
     rest: Range<Offset>,
     outcome: RepairOutcome,
     has_abort_marker: bool,
@@ -283,7 +289,8 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         Rewrite { log, output, rest: offsets, outcome: RepairOutcome::default(), has_abort_marker: false }
     }
 
-    /// Copies the intact batches, and fetches what lies between them. False: the log has changed meanwhile.
+    /// Copies the intact batches and fetches the records between them. Returns false if the segment was
+    /// replaced or the store is closing.
     async fn merge(&mut self, segment: &SegmentMeta, source: &impl RecordSource) -> Result<bool, ReadError> {
         let log = self.log;
         let mut local = IntactBatches::open(log, segment, self.rest.clone()).await?;
@@ -311,7 +318,8 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         Ok(true)
     }
 
-    /// Fetches what the segment lacks below `end`: everything if damage precedes, and otherwise what was missing before.
+    /// Fills the gap below `end`: all of it after damage, and otherwise only the offsets already known to be
+    /// missing.
     async fn fill(
         &mut self,
         end: Offset,
@@ -357,7 +365,7 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         Ok(())
     }
 
-    /// Fetches all of the segment's offsets from the leader. False: it does not have them at present.
+    /// Fetches all of the segment's offsets from the leader. Returns false if they are currently unavailable.
     async fn copy_leader(
         &mut self,
         segment: &SegmentMeta,
@@ -378,7 +386,8 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         Ok(true)
     }
 
-    /// Copies the batches beyond the leader's end. Only replication may remove them: a later leader may have them. False: they are damaged.
+    /// Copies the local batches beyond the leader's end. Only replication may remove them, because a later
+    /// leader may have them. Returns false if they are damaged.
     async fn keep_rest(&mut self, segment: &SegmentMeta) -> Result<bool, ReadError> {
         let mut local = IntactBatches::open(self.log, segment, segment.base_offset..self.rest.end).await?;
         loop {
@@ -397,7 +406,7 @@ impl<'a, D: Disk> Rewrite<'a, D> {
         Ok(true)
     }
 
-    /// Adds what was fetched for `asked`. False: there is nothing, or it does not fit.
+    /// Appends the batches fetched for `requested`. Returns false if they are unavailable or invalid.
     async fn add_fetched(&mut self, fetched: &Fetched, asked: Range<Offset>) -> Result<bool, ReadError> {
         let Fetched::Records { batches, next_offset } = fetched else { return Ok(false) };
         let Ok(batches) = iter_batches(batches).collect::<Result<Vec<_>, _>>() else { return Ok(false) };

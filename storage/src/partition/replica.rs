@@ -1,4 +1,5 @@
-//! What replication does with a log: a follower takes a leader's batches as they are, and both are told how far everything is committed.
+//! Log operations for replication: follower appends, the high watermark, the log start offset and leader
+//! epochs.
 
 use crate::{
     clock::WallClockMs,
@@ -17,7 +18,7 @@ use crate::{
 };
 use protocol::records::CheckedBatch;
 
-/// Where a leader's batch lies in a follower's log.
+/// The result of a follower append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaAppend {
     /// Offset of its first record.
@@ -29,11 +30,12 @@ pub struct ReplicaAppend {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Appends one batch of a leader, byte for byte, at the offset and under the epoch that stand in it. It may begin behind the log's end: what is
-    /// missing, compaction has taken from the leader's log.
+    /// Appends a leader's batch unchanged, at the offset and leader epoch in its header. It may start beyond
+    /// the log end, if compaction has left a gap in the leader's log.
     ///
     /// # Errors
-    /// [`AppendError::Unfit`] for what does not continue the log; see [`AppendError`]. Nothing has been appended then.
+    /// [`AppendError::InvalidReplicaBatch`] if the batch does not continue the log; see [`AppendError`].
+    /// Nothing is appended on error.
     pub fn append_replica(
         &self,
         batch: &CheckedBatch<'_>,
@@ -50,7 +52,8 @@ impl<D: Disk> PartitionLog<D> {
         if leader_epoch.0 < 0 || state.leader_epochs.latest().is_some_and(|latest| leader_epoch < latest) {
             return Err(AppendError::Unfit("its leader epoch is older than the log's"));
         }
-        // The caller has asked `writable` for the whole message. If space has run low since, waiting here would stall all partitions of the link.
+        // The caller has called `check_writable` for the whole message. If space has run low since, waiting
+        // here would stall all partitions of the link.
         shared.check_writable(true)?;
 
         let kind = match base_offset == state.log_end {
@@ -59,7 +62,8 @@ impl<D: Disk> PartitionLog<D> {
         };
         let entry = EntryHeader { kind, partition: self.id(), base_offset, last_offset, leader_epoch };
         if kind == EntryKind::BatchAfterGap && state.log_end == Offset::ZERO {
-            // Until the first checkpoint, only an entry with offset 0 shows recovery that the journal has the whole log.
+            // Until the first checkpoint, only an entry with offset 0 shows recovery that the journal has the
+            // whole log.
             let (base_offset, last_offset) = (Offset::ZERO, Offset::ZERO);
             let start = EntryHeader { kind: EntryKind::LogStartOffset, base_offset, last_offset, ..entry };
             let _ = shared.journal.add_entry(&start, Durability::Sync, &[], |_| {})?;
@@ -76,16 +80,18 @@ impl<D: Disk> PartitionLog<D> {
         Ok(ReplicaAppend { base_offset, end_offset: last_offset.next(), commit })
     }
 
-    /// Whether the log takes these batches of a leader at present. Markers may use the reserve.
+    /// Checks that the log currently accepts these batches from the leader. Markers may use the reserved
+    /// space.
     ///
     /// # Errors
-    /// Why not: the store's state.
+    /// The store is not writable.
     pub fn writable(&self, batches: &[CheckedBatch<'_>]) -> Result<(), StorageError> {
         let uses_reserve = self.inner.state.borrow().config.uses_reserve;
         self.inner.shared.check_writable(uses_reserve || batches.iter().all(|batch| batch.is_control()))
     }
 
-    /// Up to where the log can be read at present: its end, but for what gathers in the buffer of a commit that has yet to begin.
+    /// The offset up to which the log can be read now: the log end, excluding the batches of commits whose
+    /// write has not started.
     pub fn readable_end(&self) -> Offset {
         let state = self.inner.state.borrow();
         let frozen = self.inner.shared.frozen_commit.get();
@@ -97,33 +103,33 @@ impl<D: Disk> PartitionLog<D> {
         if state.large_batches.is_none() {
             return end;
         }
-        // Followers write these while the leader does.
+        // Batches that bypass the journal are readable already, so followers write them concurrently with the
+        // leader.
         let bypassing = state.tail.from(end).take_while(|batch| batch.has_own_buffer());
         bypassing.last().map_or(end, |batch| batch.end_offset())
     }
 
-    /// Whether what lies at `offset` is read from memory.
+    /// Whether a read at `offset` is served from memory.
     pub fn is_in_memory(&self, offset: Offset) -> bool {
         self.inner.state.borrow().is_in_memory(offset)
     }
 
-    /// Whether replication says what is committed.
+    /// Whether replication controls the high watermark.
     pub fn is_replicated(&self) -> bool {
         self.inner.state.borrow().high_watermark_mode == HighWatermarkMode::Replicated
     }
 
-    /// Takes the log out of service: what it holds contradicts what its leader says.
+    /// Takes the log offline because it contradicts the leader's.
     pub fn take_offline(&self, why: &str) {
         self.inner.take_offline(why);
     }
 
-    /// Who moves the high watermark from now on.
     pub fn set_high_watermark_mode(&self, mode: HighWatermarkMode) {
         self.inner.state.borrow_mut().high_watermark_mode_changed(mode);
     }
 
-    /// Moves the log start forward to what a leader says, as far as the log reaches. Not durable before some later commit is: a crash may bring back
-    /// what the leader will say again.
+    /// Advances the log start offset to the leader's, but not beyond the log end. Does not wait for
+    /// durability: after a crash, the leader sends the offset again.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -138,7 +144,8 @@ impl<D: Disk> PartitionLog<D> {
         Ok(())
     }
 
-    /// Where the first batch begins that the log still has, or would begin: at or before the log start offset, which may lie amid a batch.
+    /// The offset at which the locally stored batches begin. At or below the log start offset, which may be
+    /// inside a batch.
     pub fn first_batch_offset(&self) -> Offset {
         self.inner.state.borrow().first_batch_offset()
     }
@@ -148,12 +155,12 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().truncations
     }
 
-    /// The leader epoch of the record at `offset`, as far as the log knows.
+    /// The leader epoch of the record at `offset`, if known.
     pub fn epoch_of_record(&self, offset: Offset) -> Option<crate::types::LeaderEpoch> {
         self.inner.state.borrow().leader_epochs.epoch_for_offset(offset)
     }
 
-    /// Where each leader epoch of the log began.
+    /// The start offset of each leader epoch.
     pub fn leader_epochs(&self) -> Vec<EpochEntry> {
         self.inner.state.borrow().leader_epochs.entries().to_vec()
     }

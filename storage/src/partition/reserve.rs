@@ -1,7 +1,7 @@
-//! Space that the active segment holds ahead of its batches: preallocating it, and releasing it.
+//! Preallocates and releases space at the end of the active segment.
 //!
-//! [`store::reservations`](crate::store::reservations) limits the sum over all logs. Everything here requires the log's
-//! [`WritingGuard`].
+//! [`store::reservations`](crate::store::reservations) limits the sum over all logs. Everything here requires
+//! the log's [`WritingGuard`].
 
 use crate::{
     disk::{BLOCK, Disk, DiskFile},
@@ -10,12 +10,13 @@ use crate::{
     store::reservations::Purpose,
 };
 
-/// The flusher does not preallocate smaller segments. Bytes.
+/// The flusher does not preallocate smaller segments.
 const PREALLOCATE_FROM_BYTES: u64 = 4 << 20;
 const STEP_BYTES_MIN: u64 = 4 << 20;
 const STEP_BYTES_MAX: u64 = 64 << 20;
 
-/// The step in which a segment that must hold `needed` bytes is preallocated: about its size, or that of the segment before it.
+/// The step in which a segment that must hold `needed` bytes is preallocated: about its size, or that of the
+/// segment before it.
 fn reserve_step(segments: &[SegmentMeta], needed: u64) -> u64 {
     let previous = segments.iter().nth_back(1).map_or(0, |segment| segment.size);
     needed.max(previous).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX).next_power_of_two()
@@ -29,7 +30,7 @@ impl LogState {
             .is_some_and(|active| self.preallocated > active.size.next_multiple_of(BLOCK as u64))
     }
 
-    /// The space behind the active segment's batches that can be released now. Bytes.
+    /// The preallocated space after the active segment's batches that can be released now.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         let is_busy = self.is_swapping || self.is_truncating || self.is_sealed;
         let is_intact = |active: &&SegmentMeta| !active.is_corrupt && !active.is_shared;
@@ -37,7 +38,7 @@ impl LogState {
         else {
             return 0;
         };
-        // A commit waits for a large batch, so its space must stay.
+        // A commit is waiting for a large batch, so its space must not be released.
         let planned = if self.has_pending_large_batch() { self.unwritten_bytes } else { 0 };
         self.preallocated.saturating_sub((active.size + planned).next_multiple_of(BLOCK as u64))
     }
@@ -56,7 +57,8 @@ impl<D: Disk> LogInner<D> {
         self.extend(async |len| Ok(file.preallocate(len).await?), target, Purpose::Speed).await.map(drop)
     }
 
-    /// Preallocates the active segment for the next large batches. A full disk is no error here: they go through the journal then.
+    /// Preallocates the active segment for the next large batches. A full disk is not an error: the batches
+    /// then go through the journal.
     pub(super) async fn reserve_ahead(&self) -> Result<(), StorageError> {
         if self.shared.switches.closing.get() {
             // The segment may have been trimmed for the shutdown already.
@@ -68,7 +70,7 @@ impl<D: Disk> LogInner<D> {
             let awaited = state.awaited_large_batch();
             let planned =
                 active.size + state.unwritten_bytes + awaited.map_or(0, |next| u64::from(next.size));
-            // An empty segment takes a batch that is larger than it should become.
+            // An empty segment accepts a batch even if it exceeds `segment.bytes`.
             let limit = state.config.segment_bytes.max(planned).next_multiple_of(BLOCK as u64);
             let step = self.step(&state, planned).min(limit);
             if state.preallocated >= limit || state.preallocated >= planned + step / 2 {
@@ -92,7 +94,8 @@ impl<D: Disk> LogInner<D> {
         reserve_step(&state.segments, needed).min(self.shared.reservations.step_bytes_max())
     }
 
-    /// Extends the active segment's file to `target` bytes, if the limits allow that. Returns whether it is that long now.
+    /// Extends the active segment's file to `target` bytes, if the limits allow that. Returns whether it is
+    /// that long now.
     async fn extend(
         &self,
         allocate: impl AsyncFn(u64) -> Result<(), StorageError>,
@@ -120,9 +123,10 @@ impl<D: Disk> LogInner<D> {
         Ok(true)
     }
 
-    /// Releases about `bytes_max` of the reservation, or all of it. Returns how many bytes.
+    /// Releases about `bytes_max` of the reservation, or all of it if that is less. Returns the bytes
+    /// released.
     ///
-    /// Only the last step is synced: the shutdown then has nothing to trim, and the next start expects no surplus.
+    /// Only the last step is synced: shutdown then has nothing to trim, and recovery expects no excess data.
     pub(crate) async fn release_reserved(
         &self,
         _writing: &WritingGuard<'_, D>,
@@ -148,7 +152,7 @@ impl<D: Disk> LogInner<D> {
             }
             file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.shared.fail(error))
         };
-        // If the file is still long, the shutdown has to trim it.
+        // If the truncation failed, shutdown must trim the file.
         trimmed.await.inspect_err(|_| self.state.borrow_mut().file_extended(from))?;
         Ok(from - to)
     }

@@ -1,4 +1,4 @@
-//! Which segments retention lets go of. Pure; `UnifiedLog.deleteOldSegments`.
+//! The retention policy, which selects segments for deletion (`UnifiedLog.deleteOldSegments`). No I/O.
 
 use crate::config::LogConfig;
 use crate::partition::segment::SegmentMeta;
@@ -11,45 +11,42 @@ pub enum RetentionReason {
     Time,
     /// `retention.bytes`.
     Size,
-    /// The segment lies wholly below the log start offset (delete-records).
+    /// The segment is entirely below the log start offset (DeleteRecords).
     LogStartOffset,
 }
 
-/// How many segments from the front may go, given what is known, and what has to be found out to decide further.
+/// The retention decision for the oldest segment, or the step that must precede it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetentionDecision {
-    /// Nothing goes.
     Keep,
-    /// The oldest segment goes.
     DeleteFirst(RetentionReason),
     /// The largest timestamp of the oldest segment must be read first.
     NeedTimestamp,
-    /// The oldest segment would go, if all of it were in its file.
+    /// The oldest segment is due for deletion, but must be flushed first.
     NeedFlush,
 }
 
-/// The facts about a log that retention looks at.
+/// The state of a log that retention depends on.
 #[derive(Debug, Clone, Copy)]
 pub struct RetentionFacts<'a> {
     /// The oldest segment.
     pub first: &'a SegmentMeta,
-    /// Offset after its last: the base of the next segment, or the log end offset.
+    /// The end offset of `first`: the base offset of the next segment, or the log end offset.
     pub first_end: Offset,
-    /// What lies below this is in segment files.
+    /// All batches below this offset are in segment files.
     pub written_end: Offset,
-    /// Whether it is the only (active) segment.
+    /// Whether `first` is the only, and thus the active, segment.
     pub first_is_active: bool,
     /// Bytes in all segments and in the tail that is not in a segment yet.
     pub total_bytes: u64,
-    /// The log start offset.
     pub log_start_offset: Offset,
-    /// Nothing at or above this goes.
+    /// Records at or above this offset are never deleted.
     pub high_watermark: Offset,
-    /// The clock. Milliseconds since the epoch.
+    /// The wall-clock time, in milliseconds since the epoch.
     pub now_ms: i64,
 }
 
-/// Decides about the oldest segment.
+/// Decides whether to delete the oldest segment.
 pub fn decide(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDecision {
     match decide_by_rules(facts, config) {
         RetentionDecision::DeleteFirst(_) if facts.first_end > facts.written_end => {
@@ -71,7 +68,7 @@ fn decide_by_rules(facts: RetentionFacts<'_>, config: &LogConfig) -> RetentionDe
         return RetentionDecision::Keep;
     }
     if first.size == 0 {
-        // Compaction has emptied it: it must not stand in the way of the next.
+        // A segment emptied by compaction must not block the deletion of later ones.
         return RetentionDecision::DeleteFirst(RetentionReason::Time);
     }
     if config.retention_bytes >= 0
@@ -146,7 +143,7 @@ mod tests {
         let (s, config) = (segment(), LogConfig { retention_ms: 1, ..keep_all() });
         let f = RetentionFacts { written_end: Offset(99), ..facts(&s) };
         assert_eq!(decide(f, &config), RetentionDecision::NeedFlush);
-        assert_eq!(decide(f, &keep_all()), RetentionDecision::Keep, "only then");
+        assert_eq!(decide(f, &keep_all()), RetentionDecision::Keep, "no flush unless it has expired");
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! Walking over the batches of a segment file in bounded reads.
+//! Iterates over the batches of a segment file, with reads of bounded size.
 
 use crate::disk::{Disk, DiskResult};
 use crate::retained::SegmentReader;
 use protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchView, CRC_START, LOG_OVERHEAD_BYTES};
 use std::ops::ControlFlow;
 
-/// How much is read at once. Bytes.
+/// The size of one read.
 const CHUNK_BYTES: usize = 512 * 1024;
-/// No batch is larger: protects against a damaged length field. Bytes.
+/// The upper bound on a batch's size, which protects against a corrupt length field.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 30;
 /// A larger batch is read into memory only after its checksum has confirmed its length.
 const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
@@ -15,18 +15,18 @@ const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
 /// Why a scan ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ScanEnd {
-    /// It reached the end position exactly.
+    /// The scan reached the end position exactly.
     Complete,
-    /// The visitor stopped it.
+    /// The visitor stopped the scan.
     Stopped,
-    /// What stands at the position is not a whole batch.
+    /// The data at the position is not a complete batch.
     NotABatch(BatchError),
 }
 
 /// Where a scan ended, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scanned {
-    /// End of the last batch that was visited. Bytes.
+    /// The byte position after the last batch that the visitor accepted.
     pub position: u64,
     pub end: ScanEnd,
 }
@@ -76,8 +76,8 @@ pub(crate) async fn scan_batches<D: Disk>(
     Ok(Scanned { position, end: ScanEnd::Complete })
 }
 
-/// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt byte
-/// there could otherwise cost as much memory as the segment has bytes.
+/// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt
+/// byte there could otherwise cost as much memory as the segment has bytes.
 pub(crate) async fn may_allocate<D: Disk>(
     file: &SegmentReader<D>,
     position: u64,
@@ -100,7 +100,7 @@ pub(crate) async fn may_allocate<D: Disk>(
     }
 }
 
-/// The size of the batch whose first bytes are `bytes`, if they tell and it can be.
+/// The size of the batch that begins with `bytes`, if its header is complete and the size is plausible.
 pub(crate) fn batch_size_at(bytes: &[u8]) -> Option<usize> {
     match BatchView::parse(bytes) {
         Ok(batch) => Some(batch.size()),

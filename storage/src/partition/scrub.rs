@@ -1,4 +1,4 @@
-//! Verifies segments that nobody is reading.
+//! Background verification of segments.
 
 use crate::{
     disk::Disk,
@@ -13,8 +13,9 @@ use crate::{
 use protocol::records::iter_batches;
 
 impl<D: Disk> PartitionLog<D> {
-    /// Verifies the first segment that begins at or after `from`, with its transaction index, and marks it as corrupt if it is. `pace` is
-    /// awaited with the size of each read. Returns where to go on; `None` if there is no such segment.
+    /// Verifies the first segment that begins at or after `from` and its transaction index, and marks a
+    /// damaged segment as corrupt. `throttle` is awaited with the size of each read. Returns the `from` for
+    /// the next call, or `None` if there is no such segment.
     ///
     /// # Errors
     /// The log is not available, or a file cannot be opened.
@@ -49,13 +50,14 @@ impl<D: Disk> PartitionLog<D> {
                     _ => break None,
                 }
             };
-            // What looks like damage may be a truncation, or a file that was replaced or recycled meanwhile.
+            // Apparent damage may be due to a concurrent truncation, swap or recycling.
             if problem.is_some() && log.was_disturbed(swaps) {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
             if problem.is_none() && is_current() && is_closed && !segment.is_corrupt {
-                // Retention goes by it, and the time index that it may come from has no checksum.
+                // Refresh the largest timestamp: retention depends on it, and it may come from the time
+                // index, which has no checksum.
                 log.state.borrow_mut().segment_looked_into(&segment, |known| {
                     if known.size == segment.size {
                         known.max_timestamp = Some(max_timestamp);
@@ -64,7 +66,8 @@ impl<D: Disk> PartitionLog<D> {
             }
             match problem.filter(|_| is_current()) {
                 Some(problem) => log.mark_corrupt(segment.base_offset, &problem),
-                // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its repair.
+                // A damaged index is rebuilt. If that needs a damaged segment, readers try again after its
+                // repair.
                 None if is_current() && is_closed && segment.has_aborted => {
                     drop(log.load_aborted(&segment, offsets.end).await)
                 }

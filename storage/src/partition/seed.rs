@@ -1,14 +1,15 @@
 //! The leader epochs and producers of the records that a new replica leaves in the bucket (KIP-1023).
 //!
-//! The leader derives a seed from its live state, so replication never needs the bucket. It omits what the replica will learn from the
-//! batches that it copies. No transaction is open in it: those that began below the tiered end have committed markers.
+//! The leader derives a seed from its live state, so replication never needs the bucket. It omits what the
+//! replica will learn from the batches that it copies. No transaction is open in it: those that began below
+//! the tiered end have committed markers.
 
 use crate::partition::leader_epoch::EpochEntry;
 use crate::partition::producer_state::{ProducerEntry, ProducerStates, RememberedBatch};
 use crate::remote::codec::{Document, Wire};
 use crate::{Offset, wire_struct};
 
-/// See the module.
+/// The initial leader epochs and producer state of a new replica of a tiered log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seed {
     /// Oldest first.
@@ -26,14 +27,15 @@ impl Document for Seed {
 }
 
 impl Seed {
-    /// For a log that has nothing but this manifest. It knows no producers.
+    /// The seed for a log that has only this manifest. It contains no producers.
     pub fn at_end_of(manifest: &crate::remote::Manifest) -> Self {
         let epoch =
             manifest.last_epoch.map(|epoch| EpochEntry { epoch, start_offset: Offset(manifest.end.0 - 1) });
         Seed { epochs: epoch.into_iter().collect(), producers: Vec::new() }
     }
 
-    /// For a replica that starts at `start`. The most recent epochs, and the most recent producers, each take up to half of `max_bytes`.
+    /// The seed for a replica that starts at `start`. The most recent epochs and the most recent producers
+    /// each take up to half of `max_bytes`.
     pub(crate) fn at(
         start: Offset,
         epochs: &[EpochEntry],

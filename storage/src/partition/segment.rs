@@ -1,4 +1,4 @@
-//! Segments of a partition: names, bookkeeping, and the decisions to roll and to delete. Pure.
+//! Segment file names, segment metadata and the roll policy. No I/O.
 
 use crate::config::LogConfig;
 use crate::partition::tail::TailBatch;
@@ -18,33 +18,38 @@ pub fn parse_file_name(name: &str) -> Option<(Offset, &str)> {
     Some((Offset(digits.parse().ok()?), suffix))
 }
 
-/// What is kept in memory about a segment.
+/// The in-memory metadata of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentMeta {
-    /// Offset below which the segment holds nothing; its name.
+    /// The lower bound of the segment's offsets, and the name of its files.
     pub base_offset: Offset,
-    /// Bytes of record batches that are in its file.
+    /// The size of the record batches in the file, in bytes.
     pub size: u64,
-    /// Largest timestamp of its records. `None` while it is not known (after a restart, until somebody asks). Milliseconds.
+    /// The largest record timestamp in milliseconds. May be `None` after a restart, until it is loaded on
+    /// demand.
     pub max_timestamp: Option<i64>,
-    /// Timestamp of its first batch, if known. Milliseconds.
+    /// The timestamp of the first batch in milliseconds, if known.
     pub first_timestamp: Option<i64>,
-    /// When its first batch was appended, by this broker's clock; after a restart `modified_ms`. Milliseconds since the epoch.
+    /// The broker's wall-clock time at the first append. After a restart, the same as `modified_ms`.
     pub created_ms: i64,
-    /// When its last batch was appended, by this broker's clock; after a restart the file's modification time, which is kept at that where it matters.
-    /// Milliseconds since the epoch.
+    /// The broker's wall-clock time at the last append. After a restart, the file's modification time, which
+    /// is set to this value where it matters.
     pub modified_ms: i64,
-    /// Its file had another name, too, when the store was opened: a backup made of hard links. Nothing is appended to it.
+    /// Whether the file had another hard link, from a backup, when the store was opened. Such a file is never
+    /// appended to.
     pub is_shared: bool,
-    /// There is a file beside it that tells of aborted transactions. What it says of the active segment does not count.
+    /// Whether the segment has a transaction index file. The file's contents are ignored for the active
+    /// segment.
     pub has_aborted: bool,
     /// The CRC-32C of that file, if it is known.
     pub aborted_crc: Option<u32>,
-    /// Its file does not hold what it should. Nothing is appended to it.
+    /// Whether the file is damaged. Such a file is never appended to.
     pub is_corrupt: bool,
-    /// While a swap is announced: the size that its file will have afterward, or 0 if it is merged into an earlier one.
+    /// While a swap is prepared: the size of the file after the swap, or 0 if it is merged into an earlier
+    /// one.
     pub size_after_swap: Option<u64>,
-    /// Tells the file from others that had the same name in the life of this process: compaction puts new files in the place of old ones.
+    /// Distinguishes the files that had this name during the life of the process, because compaction replaces
+    /// files.
     pub revision: u64,
 }
 
@@ -67,7 +72,7 @@ impl SegmentMeta {
         }
     }
 
-    /// Notes a batch of `size` bytes that was appended at `appended_ms`.
+    /// Records a batch of `size` bytes that was appended at `appended_ms`.
     pub fn note(&mut self, size: u32, max_timestamp: i64, appended_ms: i64) {
         if self.size == 0 {
             self.created_ms = appended_ms;
@@ -78,28 +83,28 @@ impl SegmentMeta {
         self.max_timestamp = self.max_timestamp.map(|m| m.max(max_timestamp));
     }
 
-    /// What the segment's age is told by: its largest timestamp or, if no record has one, the time of the last append (`LogSegment.largestTimestamp`).
-    /// `None` while the timestamp is not known. Milliseconds.
+    /// The time that determines the segment's age: its largest timestamp or, if no record has one, the time
+    /// of the last append (`LogSegment.largestTimestamp`). `None` until the timestamp is loaded.
     pub fn newest_ms(&self) -> Option<i64> {
         self.max_timestamp.map(|largest| if largest >= 0 { largest } else { self.modified_ms })
     }
 
-    /// Whether a later start may need the file's modification time.
+    /// Whether the segment's age may depend on the file's modification time after a restart.
     pub fn needs_modification_time(&self) -> bool {
         self.max_timestamp.is_none_or(|largest| largest < 0)
     }
 }
 
-/// The batch about to be written, as far as rolling is concerned.
+/// The properties of the next batch that the roll policy needs.
 #[derive(Debug, Clone, Copy)]
 pub struct NextBatch {
     /// Offset of its last record.
     pub last_offset: Offset,
     /// Its size in bytes.
     pub size: u32,
-    /// Its largest timestamp, -1 if none. Milliseconds.
+    /// The largest timestamp in milliseconds, or -1 if there is none.
     pub max_timestamp: i64,
-    /// When it was appended, by this broker's clock. Milliseconds since the epoch.
+    /// The broker's wall-clock time at the append.
     pub appended_ms: i64,
 }
 
@@ -114,10 +119,11 @@ impl From<&TailBatch> for NextBatch {
     }
 }
 
-/// Whether the active segment has to be closed before `next` is written (`LogSegment.shouldRoll`). One that a backup shares has to be, also if it is empty: it
-/// gets a file of its own then.
+/// Whether the active segment must be rolled before `next` is written (`LogSegment.shouldRoll`). A segment
+/// shared with a backup is rolled even if it is empty, which gives it a file of its own.
 ///
-/// `jitter_seed` spreads rolls by time over `segment.jitter.ms`; any stable number of the partition will do.
+/// `jitter_seed` spreads time-based rolls over `segment.jitter.ms`. It can be any number that is stable for
+/// the partition.
 pub fn should_roll(
     active: &SegmentMeta,
     index_entries: usize,
@@ -140,12 +146,12 @@ pub fn should_roll(
         j if j > 0 => (jitter_seed % j as u64) as i64,
         _ => 0,
     };
-    // What may wait only so long for compaction must not stay in the active segment for longer.
+    // Records must not stay in the active segment for longer than `max.compaction.lag.ms`.
     let segment_ms = match config.cleanup_compact && config.max_compaction_lag_ms > 0 {
         true => config.segment_ms.min(config.max_compaction_lag_ms),
         false => config.segment_ms,
     };
-    // Where the first batch has no timestamp, the clock has to do (`LogSegment.timeWaitedForRoll`).
+    // Fall back to the wall clock if the first batch has no timestamp (`LogSegment.timeWaitedForRoll`).
     let waited_ms = match active.first_timestamp.filter(|first| *first >= 0) {
         Some(first) => next.max_timestamp.saturating_sub(first),
         None => next.appended_ms.saturating_sub(active.created_ms),
@@ -215,6 +221,6 @@ mod tests {
         }
         let mut dated = SegmentMeta::new(Offset(0));
         dated.note(900, 50, 5000);
-        assert!(!should_roll(&dated, 0, next(150, 9000), &config, 0), "the clock is of no interest then");
+        assert!(!should_roll(&dated, 0, next(150, 9000), &config, 0), "the wall clock is ignored");
     }
 }

@@ -1,7 +1,8 @@
-//! What a log's segments will be once all that is durable has come to them. Pure.
+//! Projects the segments that a log will have once all its durable batches are flushed. No I/O.
 //!
-//! Fresh batches wait in the journal and in memory for up to half a minute, while Kafka has them in segments at once. So the rules that go by segments (retention,
-//! compaction) look at the segments to come. Where they find something due that is not in segment files yet, the log is flushed before its time.
+//! New batches stay in the journal and in memory for up to 30 seconds, whereas Kafka writes them to segments
+//! immediately. Retention and compaction therefore evaluate the projected segments. If they find work that is
+//! not in segment files yet, the log is flushed early.
 
 use crate::partition::{
     segment::{SegmentMeta, should_roll},
@@ -9,13 +10,14 @@ use crate::partition::{
 };
 
 impl LogState {
-    /// The segments as they will be, if that is not what they are. `jitter_seed` as for [`should_roll`].
+    /// Returns the projected segments, or `None` if no durable batch awaits a flush. See [`should_roll`] for
+    /// `jitter_seed`.
     pub fn segments_ahead(&self, jitter_seed: u64) -> Option<Vec<SegmentMeta>> {
         let mut waiting = self.tail.from(self.written_end).peekable();
         waiting.peek().filter(|batch| batch.end_offset() <= self.durable_end)?;
         let mut segments = self.segments.clone();
         if let Some(active) = segments.last_mut() {
-            // That it will be closed for a backup's sake makes nothing due.
+            // A roll that is only due to a backup must not trigger retention or compaction.
             active.is_shared = false;
         }
         let (mut index_entries, mut end) = (self.active_index.len(), self.written_end);
@@ -27,7 +29,7 @@ impl LogState {
                 segments.push(SegmentMeta::new(end));
                 index_entries = 0;
             }
-            let active = segments.last_mut().expect("there is one by now");
+            let active = segments.last_mut().expect("pushed above");
             let intervals = |size: u64| size / self.config.index_interval_bytes.max(1);
             let before = intervals(active.size);
             active.note(batch.size, batch.max_timestamp, batch.appended_ms());
@@ -76,7 +78,7 @@ mod tests {
         state.segment_opened();
         let first = *state.tail.from(Offset(0)).next().unwrap();
         state.written_to_segment(&first, None);
-        assert_eq!(ahead(&state), [(0, 200, 1), (20, 200, 3)], "some of it is there already");
+        assert_eq!(ahead(&state), [(0, 200, 1), (20, 200, 3)], "a partial flush changes nothing");
         state.made_durable(Offset(50));
         assert_eq!(ahead(&state), [(0, 200, 1), (20, 200, 3), (40, 100, 4)]);
     }

@@ -1,7 +1,7 @@
-//! The state of one partition's log in memory.
+//! The in-memory state of a partition's log.
 //!
-//! Everybody may read it; it changes here only. [`LogState`] gives its fields out for reading, and its methods that change something are named by what has happened. After
-//! each of them `check` looks whether all fits together, in debug builds and in the simulator.
+//! [`LogState`] exposes its fields read-only, and all changes go through its methods. In debug builds and in
+//! the simulator, `check_invariants` validates the state after each transition.
 
 mod damage;
 mod ending;
@@ -37,33 +37,33 @@ use crate::store::config::HighWatermarkMode;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use crate::wake::{WakeList, WakeSignal};
 
-/// The offsets of a log, all at one moment.
+/// A consistent snapshot of a log's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOffsets {
     /// The first offset that may be read.
     pub log_start_offset: Offset,
     /// The offset that the next record gets.
     pub log_end_offset: Offset,
-    /// Everything below is durable here.
+    /// All records below this offset are durable on this replica.
     pub durable_end_offset: Offset,
-    /// Everything below is committed and may be read by consumers.
+    /// All records below this offset are committed and visible to consumers.
     pub high_watermark: Offset,
-    /// Everything below belongs to no open transaction.
+    /// No record below this offset belongs to an open transaction.
     pub last_stable_offset: Offset,
 }
 
-/// Why a log does not serve.
+/// Whether a log serves requests.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Availability {
     #[default]
     Online,
-    /// Its data is damaged: the message says where.
+    /// The log is damaged, as described by the message.
     Offline(Rc<str>),
-    /// It is being deleted, or is gone.
+    /// The log is deleted or being deleted.
     Deleted,
 }
 
-/// A batch that has been placed in the log.
+/// A batch with its assigned offsets and location.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PlacedBatch {
     pub tail: TailBatch,
@@ -71,37 +71,39 @@ pub(crate) struct PlacedBatch {
     pub producer: Option<ProducerBatch>,
 }
 
-/// What the shard has to note about a log that has changed.
+/// Indicates which of the shard's lists a changed log must be added to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Changed {
-    /// It is the log's first change in that commit.
+    /// Whether this is the log's first change in the commit.
     pub is_first_in_commit: bool,
-    /// It is the first since the log was flushed.
+    /// Whether this is the log's first change since its last flush.
     pub is_first_since_flush: bool,
 }
 
-/// What is known of a log. Read it through [`LogState`].
+/// The fields of a [`LogState`], which exposes them read-only.
 #[derive(Debug, Default)]
 pub(crate) struct LogFields {
     pub config: Rc<LogConfig>,
     pub availability: Availability,
     /// The local start. Consumers of a tiered log can read from `visible_start` on.
     pub log_start: Offset,
-    /// The epoch in which the metadata has this broker lead the partition.
+    /// The leader epoch, if this broker leads the partition according to the metadata.
     pub led_in: Option<LeaderEpoch>,
     pub tier: Option<Box<super::tier::Tier>>,
     pub log_end: Offset,
     pub durable_end: Offset,
     pub high_watermark: Offset,
     pub high_watermark_mode: HighWatermarkMode,
-    /// Up to where replication has said that all is committed; what of it is not durable here waits for that.
+    /// The committed offset according to replication. The high watermark reaches it once it is also durable
+    /// locally.
     pub committed_end: Offset,
-    /// Everything below can be read from segment files. From here on batches exist in memory (and in the journal).
+    /// All batches below this offset can be read from segment files. Later ones are in memory and in the
+    /// journal.
     pub written_end: Offset,
     pub leader_epochs: LeaderEpochCache,
     /// Producers as of the log end.
     pub producers: ProducerStates,
-    /// What producers were as of `written_end`, for the checkpoint.
+    /// The producer state as of `written_end`, for the checkpoint.
     pub written_producers: EarlierProducers,
     /// None in a log without transactions.
     pub transactions: Option<Box<Transactions>>,
@@ -110,64 +112,67 @@ pub(crate) struct LogFields {
     pub segments: Vec<SegmentMeta>,
     /// Index of the active segment, possibly only of its later part.
     pub active_index: SegmentIndex,
-    /// How far the active segment's file has been preallocated. Bytes.
+    /// The preallocated length of the active segment's file, in bytes.
     pub preallocated: u64,
     /// Bytes of batches that are not in segment files.
     pub unwritten_bytes: u64,
-    /// Everything below was compacted: each key occurs there once.
+    /// The log is compacted below this offset: each key occurs only once.
     pub clean_end: Offset,
-    /// Compaction is putting new segment files in the place of old ones, or the log is being truncated: nobody should open any meanwhile.
+    /// Whether segment files are being swapped or truncated. They must not be opened while this is set.
     pub is_swapping: bool,
-    /// How often that has happened, or a file was recycled.
+    /// The number of swaps, truncations and recycled files. Readers use it to detect concurrent changes.
     pub swaps: u64,
-    /// How often the log was truncated.
+    /// The number of truncations and repairs.
     pub truncations: u64,
-    /// How many of its segments retention has deleted.
+    /// The number of segments that retention has deleted.
     pub deleted_segments: u64,
-    /// How many files of those were recycled.
+    /// The number of deleted segments whose files were recycled.
     pub recycled_files: u64,
-    /// Why compaction leaves this log alone until the next start, if it does.
+    /// The reason why compaction skips this log until the next restart, if it does.
     pub uncleanable: Option<Rc<str>>,
-    /// What may have been written and not synced.
+    /// The records that may be written but not synced.
     pub unsynced: Unsynced,
     /// The commit that last touched this log.
     pub last_commit: u64,
-    /// Up to this commit the journal has nothing to add to the segments; 0 if the log was never truncated or recreated.
+    /// Recovery ignores the log's journal entries up to this commit. 0 if the log was never truncated or
+    /// recreated.
     pub journal_from: u64,
-    /// Batches were appended behind a gap: what the segments hold behind the checkpoint may not be all that continues the log.
+    /// Whether a batch was appended after a gap. If so, recovery may not accept all segment data past the
+    /// checkpoint.
     pub has_gaps: bool,
-    /// The log is being truncated: nothing is appended meanwhile.
+    /// Whether a truncation is in progress, during which appends are rejected.
     pub is_truncating: bool,
-    /// It is about to be handed over to another directory, and takes no more changes.
+    /// Whether the log is about to move to another directory, and rejects changes.
     pub is_sealed: bool,
-    /// Directory and metadata file exist.
+    /// Whether the directory and its metadata file exist.
     pub has_directory: bool,
-    /// It waits in the shard's list of logs to be flushed.
+    /// Whether the log is in the shard's list of logs to flush.
     pub is_dirty: bool,
     pub waiters: WakeList,
     pub backlog: Backlog,
-    /// Batches that go straight to the segment, if there have been any lately.
+    /// The state of the journal bypass, if it was used recently.
     pub large_batches: Option<Box<LargeBatches>>,
-    /// From here on every offset has a record, unless that is missing.
+    /// From this offset on, every offset has a record, except for the missing ranges in `damage`.
     pub gaps_below: Offset,
-    /// What format version 1 made `gaps_below`, which it does not record.
+    /// The value assumed for `gaps_below` after loading a checkpoint of format version 1, which does not
+    /// record it.
     pub assumed_gaps_below: Offset,
     pub damage: Damage,
     /// How many of `segments` are corrupt.
     pub corrupt_segments: usize,
-    /// The checkpoint may still show damage that is repaired.
+    /// Whether the checkpoint may still list damage that has been repaired.
     pub has_unrecorded_repair: bool,
-    /// Its directory may have files that were set aside for a repair.
+    /// Whether the directory may have files that were quarantined for a repair.
     pub has_damaged_files: bool,
-    /// Its checkpoints list its segments and its damage: format version 2.
+    /// Whether checkpoints list the log's segments and damage, as in format version 2.
     pub records_integrity: bool,
-    /// Records that are set aside while the log is copied again.
+    /// The stashed copy, kept while the log is replicated again.
     pub aside: Option<Aside>,
-    /// Of a log that is offline: what was known of it before.
+    /// The checkpoint to preserve while the log is offline or being truncated.
     pub last_checkpoint: Option<Box<PartitionCheckpoint>>,
 }
 
-/// The state of a log: [`LogFields`] for everybody to read, and all that changes them.
+/// The state of a log: read-only access to [`LogFields`], and the transitions that change them.
 #[derive(Debug)]
 pub(crate) struct LogState {
     log: LogFields,
@@ -181,18 +186,19 @@ impl Deref for LogState {
     }
 }
 
-/// What can be told from the fields.
+/// Queries and internal helpers.
 impl LogFields {
     pub fn is_online(&self) -> bool {
         matches!(self.availability, Availability::Online)
     }
 
-    /// Where the oldest transaction begins that has no end below the high watermark; without one that is the high watermark.
+    /// The first offset of the oldest transaction that has no marker below the high watermark, or else the
+    /// high watermark.
     pub fn last_stable_offset(&self) -> Offset {
         let first_unstable =
             self.transactions.as_ref().and_then(|transactions| transactions.first_unstable());
         match first_unstable {
-            // Retention may have passed its beginning.
+            // Retention may have deleted the start of the transaction.
             Some(start) => start.max(self.log_start).min(self.high_watermark),
             None => self.high_watermark,
         }
@@ -219,22 +225,22 @@ impl LogFields {
         self.written_producers.all(&self.producers)
     }
 
-    /// Bytes of all batches, on disk or not yet.
+    /// The size of all batches, including those not yet in segments.
     pub fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.size).sum::<u64>() + self.unwritten_bytes
     }
 
-    /// The aborted transactions that no closed segment tells of.
+    /// The aborted transactions that are not in the index of a closed segment.
     pub fn aborted(&self) -> &[Aborted] {
         self.transactions.as_ref().map_or(&[], |transactions| transactions.aborted())
     }
 
-    /// Those of them that ended below `end`.
+    /// The entries of `aborted` whose markers are below `end`.
     pub fn aborted_below(&self, end: Offset) -> Vec<Aborted> {
         self.aborted().iter().take_while(|aborted| aborted.marker < end).copied().collect()
     }
 
-    /// The first closed segment with aborted transactions that ends behind `offset`, and where it ends.
+    /// The first closed segment with aborted transactions that ends after `offset`, and its end offset.
     pub fn next_with_aborted(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let first = self.segments.partition_point(|s| s.base_offset <= offset).saturating_sub(1);
         let neighbours = self.segments[first.min(self.segments.len())..].windows(2);
@@ -242,7 +248,7 @@ impl LogFields {
         ends.into_iter().find(|(segment, end)| segment.has_aborted && *end > offset)
     }
 
-    /// Number of the segment that may hold `offset`, and the offset where it ends.
+    /// The segment that may contain `offset`, and its end offset.
     pub fn segment_for(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let next = self.segments.partition_point(|s| s.base_offset <= offset);
         // An offset below the first segment belongs to it: the log may start in a gap.
@@ -256,7 +262,6 @@ impl LogFields {
         self.segments.last().is_some_and(|active| active.base_offset == base_offset)
     }
 
-    /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         self.tail.heap_bytes()
             + self.segments.capacity() * size_of::<SegmentMeta>()
@@ -268,21 +273,21 @@ impl LogFields {
             + self.waiters.heap_bytes()
     }
 
-    /// What holds at any time while the log is online.
+    /// Asserts the invariants of an online log, in debug builds.
     fn check(&self) {
         if !cfg!(debug_assertions) || !self.is_online() {
             return;
         }
         assert!(self.log_start <= self.log_end, "the log start is within the log: {self:?}");
-        assert!(self.high_watermark <= self.durable_end, "what is committed is durable here: {self:?}");
-        assert!(self.durable_end <= self.log_end, "what is durable was appended: {self:?}");
-        assert!(self.written_end <= self.log_end, "what is in segments was appended: {self:?}");
-        assert!(self.clean_end <= self.written_end, "what is clean is in segments: {self:?}");
+        assert!(self.high_watermark <= self.durable_end, "committed records are durable: {self:?}");
+        assert!(self.durable_end <= self.log_end, "the durable end is within the log: {self:?}");
+        assert!(self.written_end <= self.log_end, "the written end is within the log: {self:?}");
+        assert!(self.clean_end <= self.written_end, "clean records are in segments: {self:?}");
 
         let bases = || self.segments.iter().map(|segment| segment.base_offset);
         assert!(
             bases().is_sorted_by(|a, b| a < b),
-            "each segment begins where the one before it ends: {self:?}"
+            "segment base offsets are increasing: {self:?}"
         );
         assert!(
             bases().next().is_none_or(|first| first <= self.log_start),
@@ -291,11 +296,11 @@ impl LogFields {
         assert!(bases().next_back().is_none_or(|active| active <= self.written_end), "{self:?}");
 
         let is_written = self.written_end == self.log_end;
-        assert_eq!(is_written, self.unwritten_bytes == 0, "bytes are counted as offsets are: {self:?}");
-        assert!(!is_written || self.written_producers.is_empty(), "two states of the same moment: {self:?}");
+        assert_eq!(is_written, self.unwritten_bytes == 0, "unwritten bytes match the offsets: {self:?}");
+        assert!(!is_written || self.written_producers.is_empty(), "the producer snapshot is current: {self:?}");
         let end_in_memory = self.tail.last().map(TailBatch::end_offset);
         assert!(end_in_memory.is_none_or(|end| end == self.log_end), "the log's end is in memory: {self:?}");
-        assert!(is_written || end_in_memory.is_some(), "what is not in segments is in memory: {self:?}");
+        assert!(is_written || end_in_memory.is_some(), "unwritten batches are in memory: {self:?}");
         let latest = self.leader_epochs.entries().last();
         assert!(latest.is_none_or(|epoch| epoch.start_offset <= self.log_end), "{self:?}");
         if let Some(transactions) = &self.transactions {
@@ -303,7 +308,7 @@ impl LogFields {
         }
     }
 
-    /// The log's end has this batch of a producer: appended at `now_ms`, or found there at a start.
+    /// Updates the producer and transaction state for a batch that was appended at `now_ms`, or recovered.
     fn producer_appended(&mut self, batch: &ProducerBatch, now_ms: i64) {
         if batch.kind == BatchKind::Plain {
             return self.producers.apply(batch);
@@ -317,7 +322,7 @@ impl LogFields {
         }
     }
 
-    /// Moves the high watermark, forward or to where a truncated log ends.
+    /// Sets the high watermark. It moves back only on truncation.
     fn set_high_watermark(&mut self, to: Offset) {
         let (before, stable_before) = (self.high_watermark, self.last_stable_offset());
         self.high_watermark = to;
@@ -332,14 +337,15 @@ impl LogFields {
     }
 }
 
-/// Appends, and up to where they are safe.
+/// Appends, durability and the high watermark.
 impl LogState {
     /// The state of an empty log.
     pub fn new(config: Rc<LogConfig>, high_watermark_mode: HighWatermarkMode) -> Self {
         Self { log: LogFields { config, high_watermark_mode, ..LogFields::default() } }
     }
 
-    /// Records are about to be appended: answers how durable that has to be, see [`Unsynced::durability`].
+    /// Counts records that are about to be appended, and returns their required durability; see
+    /// [`UnsyncedRecords::durability`].
     pub fn appending(
         &mut self,
         records: i64,
@@ -350,7 +356,7 @@ impl LogState {
         self.log.unsynced.durability(&self.log.config, at_least, synced, records, now)
     }
 
-    /// A batch has come to the log's end: just now, or from the journal at a start.
+    /// Adds a batch at the log end, for an append or during journal replay.
     pub fn appended(&mut self, batch: &PlacedBatch) {
         let log = &mut self.log;
         assert!(batch.tail.base_offset >= log.log_end, "batches are appended in order");
@@ -370,7 +376,7 @@ impl LogState {
         log.check();
     }
 
-    /// Something of the log was changed by an entry of this commit.
+    /// Records that an entry of `commit` changed the log.
     pub fn changed_in(&mut self, commit: u64) -> Changed {
         Changed {
             is_first_in_commit: std::mem::replace(&mut self.log.last_commit, commit) != commit,
@@ -378,7 +384,7 @@ impl LogState {
         }
     }
 
-    /// Everything below `end` is durable.
+    /// Advances the durable end to `end`, and the high watermark as far as that allows.
     pub fn made_durable(&mut self, end: Offset) {
         let log = &mut self.log;
         log.durable_end = log.durable_end.max(end);
@@ -394,8 +400,8 @@ impl LogState {
         self.committed(committed_end);
     }
 
-    /// Everything below `end` is committed. The high watermark moves forward to there, never back and never past what is durable here: the rest follows when that
-    /// is. Answers whether it has moved.
+    /// Records that all offsets below `end` are committed. The high watermark never moves back or beyond the
+    /// durable end; it catches up when the rest is durable. Returns whether it advanced.
     pub fn committed(&mut self, end: Offset) -> bool {
         let log = &mut self.log;
         log.committed_end = log.committed_end.max(end);
@@ -409,7 +415,6 @@ impl LogState {
         has_moved
     }
 
-    /// From now on this is who moves the high watermark.
     pub fn high_watermark_mode_changed(&mut self, mode: HighWatermarkMode) {
         self.log.high_watermark_mode = mode;
         if mode == HighWatermarkMode::FollowsDurableEnd {
@@ -417,7 +422,7 @@ impl LogState {
         }
     }
 
-    /// Records below `to`, which is within the log, cannot be read any more.
+    /// Advances the log start to `to`, which must be within the log.
     pub fn log_start_moved(&mut self, to: Offset) {
         let log = &mut self.log;
         let stable_before = log.last_stable_offset();
@@ -428,44 +433,45 @@ impl LogState {
         log.check();
     }
 
-    /// The leader has moved its log start to where this log's is now. What it has deleted was committed.
+    /// Raises the high watermark to a log start offset adopted from the leader, which deletes only committed
+    /// records.
     pub fn leaders_log_start_taken_over(&mut self) {
         let log = &mut self.log;
         log.set_high_watermark(log.high_watermark.max(log.log_start.min(log.durable_end)));
         log.check();
     }
 
-    /// Producers that were silent for too long are forgotten.
+    /// Removes the producers that have been idle for `expiration_ms`.
     pub fn producers_expired(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
         self.log.check();
     }
 
-    /// Up to `count` of the least recently active producers are forgotten; returns how many.
+    /// Evicts up to `count` of the least recently active producers, and returns their number.
     pub fn producers_evicted(&mut self, count: usize) -> usize {
         let evicted = self.log.producers.evict_oldest(count);
         self.log.check();
         evicted
     }
 
-    /// What is known of the remote part, to be changed.
+    /// Returns the tiering state, creating it if necessary.
     pub fn tier(&mut self) -> &mut super::tier::Tier {
         self.log.tier.get_or_insert_default()
     }
 
-    /// Compaction or a repair uses or changes the records below `end`.
+    /// Records that compaction or a repair uses or changes the records below `end`.
     pub fn rewriting(&mut self, end: Offset) {
         self.log.tier.iter_mut().for_each(|tier| tier.rewritten_below = tier.rewritten_below.max(end));
     }
 
-    /// Returns whether that is news. If so, another leader may have changed the remote part.
+    /// Returns whether the leadership changed. If so, discards the tiering state, because another leader may
+    /// have changed the remote log.
     pub fn leadership_changed(&mut self, led_in: Option<LeaderEpoch>) -> bool {
         let is_news = std::mem::replace(&mut self.log.led_in, led_in) != led_in;
         self.log.tier.take_if(|_| is_news);
         is_news
     }
 
-    /// The topic's configuration has changed.
     pub fn configured(&mut self, config: Rc<LogConfig>) {
         if let Some(tier) = self.log.tier.as_mut().filter(|_| config.tiering.is_none()) {
             tier.manifest = None;
@@ -473,7 +479,7 @@ impl LogState {
         self.log.config = config;
     }
 
-    /// Somebody waits for the high watermark to move, or for the log to go away.
+    /// Registers a signal that fires when the high watermark advances, or the log is deleted or goes offline.
     pub fn subscribed(&mut self, signal: &Rc<WakeSignal>) {
         match self.log.is_online() {
             true => self.log.waiters.subscribe(signal),
@@ -481,21 +487,20 @@ impl LogState {
         }
     }
 
-    /// Wakes all who wait.
     pub fn wake_waiters(&mut self) {
         self.log.waiters.wake_all();
     }
 
-    /// Commits up to this one have left memory.
+    /// Drops the tail entries of the commits that were evicted from the cache.
     pub fn evicted(&mut self, up_to_commit: u64) {
         self.log.tail.evict_through(up_to_commit);
         self.log.check();
     }
 }
 
-/// Large batches that go straight to the segment.
+/// The journal bypass.
 impl LogState {
-    /// What is known of them, to be changed by its own transitions.
+    /// Returns the bypass state, creating it if necessary.
     pub fn large_batches(&mut self) -> &mut LargeBatches {
         self.log.large_batches.get_or_insert_default()
     }
@@ -505,21 +510,21 @@ impl LogState {
         self.log.backlog.sample(batch_bytes as u64, threshold)
     }
 
-    /// A batch was appended that goes straight to the segment; `end` is where it ends there, if that is known.
+    /// Records that the last appended batch bypasses the journal. `end` is its end in the segment, if known.
     pub fn large_batch_appended(&mut self, batch: &TailBatch, bypass: Bypass, end: Option<LargeBatchEnd>) {
-        assert_eq!(batch.end_offset(), self.log.log_end, "it was appended as any other");
+        assert_eq!(batch.end_offset(), self.log.log_end, "the batch is the last in the log");
         self.large_batches().appended(batch, bypass, end);
     }
 }
 
 /// Segments.
 impl LogState {
-    /// The log has its directory, with the metadata file.
+    /// Records that the directory and its metadata file exist.
     pub fn directory_created(&mut self) {
         self.log.has_directory = true;
     }
 
-    /// An empty segment was opened at `written_end`, behind the others.
+    /// Adds an empty active segment at `written_end`.
     pub fn segment_opened(&mut self) {
         let log = &mut self.log;
         let is_indexed = log.segments.last().is_some_and(|closed| closed.has_aborted);
@@ -532,23 +537,24 @@ impl LogState {
         log.check();
     }
 
-    /// The active segment is about to be closed. If it has aborted transactions, a file with this checksum tells of them.
+    /// Records the checksum of the active segment's transaction index before a roll. `None` if it has no
+    /// index.
     pub fn aborted_indexed(&mut self, crc: Option<u32>) {
-        let active = self.log.segments.last_mut().expect("it is the active one");
+        let active = self.log.segments.last_mut().expect("there is an active segment");
         (active.has_aborted, active.aborted_crc) = (crc.is_some(), crc);
     }
 
-    /// The active segment's file reaches to this position at least.
+    /// Records that the active segment's file is at least `to` bytes long.
     pub fn file_extended(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.max(to);
     }
 
-    /// The active segment's file is about to be shortened to this length.
+    /// Records that the active segment's file is about to be truncated to `to` bytes.
     pub fn reservation_released(&mut self, to: u64) {
         self.log.preallocated = self.log.preallocated.min(to);
     }
 
-    /// The oldest batch that no segment had was written to the active segment's end.
+    /// Records that the oldest unwritten batch was written to the active segment.
     pub fn written_to_segment(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
         let log = &mut self.log;
         assert!(batch.base_offset >= log.written_end, "batches are written in order");
@@ -572,20 +578,20 @@ impl LogState {
         log.check();
     }
 
-    /// All changes of the log are in synced segments and in the checkpoint.
+    /// Records that all changes are in synced segments and in the checkpoint.
     pub fn flushed(&mut self) {
         self.log.is_dirty = false;
         self.log.large_batches.take_if(|large| large.is_idle());
     }
 
-    /// The active segment has a file of its own now, which a backup does not share.
+    /// Records that the active segment's file is no longer shared with a backup.
     pub fn parted_from_backup(&mut self) {
-        let active = self.log.segments.last_mut().expect("it is the active one");
+        let active = self.log.segments.last_mut().expect("there is an active segment");
         active.is_shared = false;
         self.log.preallocated = active.size;
     }
 
-    /// Something was found out about a segment: `learn` notes it, if the segment is still there and the same.
+    /// Lets `update` store lazily loaded timestamps, unless the segment was deleted or replaced.
     pub fn segment_looked_into(&mut self, segment: &SegmentMeta, learn: impl FnOnce(&mut SegmentMeta)) {
         let is_it =
             |s: &&mut SegmentMeta| (s.base_offset, s.revision) == (segment.base_offset, segment.revision);
@@ -595,23 +601,23 @@ impl LogState {
             assert_eq!(
                 (before.base_offset, before.size),
                 (known.base_offset, known.size),
-                "only times are learnt"
+                "only timestamps may change"
             );
         }
     }
 
-    /// The part of the active segment's index that was not in memory has been read.
+    /// Prepends the part of the active segment's index that was not in memory.
     pub fn active_index_completed(&mut self, front: SegmentIndex) {
         self.log.active_index.prepend(front);
     }
 
-    /// What is known of the active segment's index is given up, and answered: from now on only what comes is indexed.
+    /// Takes the active segment's index. The new one covers only later batches.
     pub fn active_index_dropped(&mut self) -> SegmentIndex {
         let size = self.log.segments.last().map_or(0, |active| active.size);
         std::mem::replace(&mut self.log.active_index, SegmentIndex::starting_at(size))
     }
 
-    /// The oldest segment, all of which lies before the log start, is no longer part of the log.
+    /// Removes the oldest segment, which must be entirely below the log start.
     pub fn first_segment_deleted(&mut self) -> SegmentMeta {
         let segment = self.log.segments.remove(0);
         self.log.deleted_segments += 1;
@@ -622,17 +628,18 @@ impl LogState {
         segment
     }
 
-    /// New segment files begin to take the place of old ones.
+    /// Blocks segment reads while files are swapped.
     pub fn swap_began(&mut self) {
         self.log.is_swapping = true;
     }
 
-    /// No files are exchanged any more.
+    /// Unblocks segment reads after a failed swap.
     pub fn swap_ended(&mut self) {
         self.log.is_swapping = false;
     }
 
-    /// A compacted segment has taken the place of these closed ones, which ended at `end`; unless `is_kept`, nothing has. Answers it as the log knows it.
+    /// Replaces the closed segments `old`, which ended at `end`, with `new`, or just removes them unless
+    /// `is_kept`. Returns `new` with its revision.
     pub fn swapped(
         &mut self,
         old: Range<usize>,
@@ -646,20 +653,20 @@ impl LogState {
         log.is_swapping = false;
         let new = SegmentMeta { revision: log.swaps, ..new };
         log.segments.splice(old, is_kept.then_some(new));
-        // What is cached of these offsets is as it was before.
+        // Cached batches for these offsets predate the swap.
         log.tail.forget_below(end);
         log.check();
         self.segments_changed();
         new
     }
 
-    /// Below `end` each key occurs once, as far as that is in segments.
+    /// Records that the log is clean below `end`, capped at `written_end`.
     pub fn compacted(&mut self, end: Offset) {
         self.log.clean_end = end.min(self.log.written_end);
         self.log.check();
     }
 
-    /// Compaction leaves the log alone from now on.
+    /// Excludes the log from compaction.
     pub fn compaction_given_up(&mut self, why: Rc<str>) {
         self.log.uncleanable = Some(why);
     }

@@ -1,4 +1,5 @@
-//! The part of a partition that is in memory: where each recent batch lies in the journal's commit buffers. Pure.
+//! The in-memory tail of a partition: the locations of its recent batches in the journal's commit buffers. No
+//! I/O.
 
 use crate::{clock::WallClockMs, types::Offset};
 use std::collections::VecDeque;
@@ -10,43 +11,44 @@ pub struct TailBatch {
     pub base_offset: Offset,
     /// Sequence of the commit that holds it.
     pub commit: u64,
-    /// Its largest timestamp. Milliseconds.
+    /// The largest timestamp, in milliseconds.
     pub max_timestamp: i64,
     /// Offset of its last record minus `base_offset`.
     pub last_offset_delta: u32,
-    /// Where it starts in the commit's buffer, in bytes; or [`own_buffer`].
+    /// The byte position in the commit buffer, or a value from [`own_buffer_location`].
     pub at: u32,
-    /// Its size. Bytes.
+    /// The size in bytes.
     pub size: u32,
-    /// When it was appended, by this broker's clock, rounded up. Seconds since the epoch: for segments whose records have no timestamps.
+    /// The broker's time at the append, in seconds since the epoch, rounded up. Used for segments whose
+    /// records have no timestamps.
     pub appended_s: u32,
 }
 
-/// A time as [`TailBatch::appended_s`] has it.
+/// Converts a time to the unit of [`TailBatch::appended_s`].
 pub(crate) fn whole_seconds(time: WallClockMs) -> u32 {
     u32::try_from(time.0.max(0).unsigned_abs().div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
-/// Set in [`TailBatch::at`] of a batch that has a buffer of its own.
+/// The flag in [`TailBatch::location`] for a batch that has its own buffer.
 const OWN_BUFFER: u32 = 1 << 31;
 
-/// The place of a batch in the `number`-th of the buffers that a commit's large batches have for themselves.
+/// Encodes the location of a batch in the `number`-th large batch buffer of its commit.
 pub(crate) fn own_buffer(number: usize) -> u32 {
     OWN_BUFFER | number as u32
 }
 
-/// The number of the buffer that [`own_buffer`] made this place of.
+/// The inverse of [`own_buffer_location`]. `None` for a position in the commit buffer.
 pub(crate) fn own_buffer_number(at: u32) -> Option<usize> {
     (at & OWN_BUFFER != 0).then_some((at & !OWN_BUFFER) as usize)
 }
 
 impl TailBatch {
-    /// Whether it went straight to the segment, and has a buffer of its own in memory.
+    /// Whether the batch bypassed the journal, and therefore has its own buffer.
     pub(crate) fn has_own_buffer(&self) -> bool {
         own_buffer_number(self.at).is_some()
     }
 
-    /// When it was appended. Milliseconds since the epoch.
+    /// The append time, in milliseconds since the epoch.
     pub fn appended_ms(&self) -> i64 {
         i64::from(self.appended_s) * 1000
     }
@@ -85,12 +87,13 @@ impl Tail {
         self.batches.range(self.count_earlier(|batch| batch.last_offset() < offset)..)
     }
 
-    /// The batches that lie wholly below `offset`, newest first.
+    /// The batches entirely below `offset`, newest first.
     pub fn before(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> + '_ {
         self.batches.range(..self.count_earlier(|batch| batch.last_offset() < offset)).rev()
     }
 
-    /// How many batches lie before a place. Most places are near the end, and a search through a million batches touches memory that is in no cache.
+    /// Like `partition_point`, but checks the end first. Most lookups are near the end, and a binary search
+    /// through a million batches causes CPU cache misses.
     fn count_earlier(&self, is_earlier: impl Fn(&TailBatch) -> bool) -> usize {
         const NEAR_END: usize = 64;
         let near = self.batches.len().saturating_sub(NEAR_END);
@@ -116,7 +119,7 @@ impl Tail {
         Some(self.batches.get(next.checked_sub(1)?)?.end_offset())
     }
 
-    /// Forgets batches of commits up to `commit`, and memory that an idle partition does not need.
+    /// Drops the batches of commits up to `commit`, and frees excess capacity.
     pub fn evict_through(&mut self, commit: u64) {
         while self.batches.front().is_some_and(|b| b.commit <= commit) {
             self.batches.pop_front();
@@ -128,7 +131,7 @@ impl Tail {
         }
     }
 
-    /// Forgets batches that lie wholly below `offset`; they are in segments.
+    /// Drops the batches entirely below `offset`, which must be in segments.
     pub fn forget_below(&mut self, offset: Offset) {
         while self.batches.front().is_some_and(|b| b.last_offset() < offset) {
             self.batches.pop_front();

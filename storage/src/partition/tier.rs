@@ -1,7 +1,8 @@
-//! What a log knows of its remote part, and which local segments that lets go.
+//! The tiering state of a log, and local retention.
 //!
-//! None of it is stored. Without a current manifest, reads below the local start wait. A manifest alone lets no segment go: local
-//! retention notes which one is due, and the engine [evicts](ShardStore::evict) it after it has found its chunks intact.
+//! None of this state is persisted. Without a current manifest, reads below the local start wait. A manifest
+//! alone never permits a deletion: local retention marks a segment as due, and the engine
+//! [evicts](ShardStore::evict) it after verifying its chunks.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -18,11 +19,11 @@ use crate::planted::PlantedBug;
 use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError};
 use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardStore, StorageError};
 
-/// See the module.
+/// The in-memory tiering state of a log.
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
     pub manifest: Option<Rc<Manifest>>,
-    /// Something has used the manifest, or has missed it.
+    /// Whether the manifest was needed since the last `take_manifest_demand`.
     pub is_wanted: bool,
     /// Local retention waits for the records below this offset to be uploaded.
     pub needed_end: Offset,
@@ -30,10 +31,11 @@ pub(crate) struct Tier {
     pub due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
-    /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that is checked.
+    /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that
+    /// is checked.
     pub is_unverified: bool,
     pub cursors: Cursors,
-    /// It is being filled from a restore point, and serves nothing.
+    /// Whether the log is being filled from a restore point, during which it serves no requests.
     pub is_restoring: bool,
     /// See [`Cut`](super::Cut).
     pub upload_limit: std::rc::Weak<std::cell::Cell<Offset>>,
@@ -65,8 +67,8 @@ impl<D: Disk> LogInner<D> {
         matches!(self.shared.check_writable(false), Err(StorageError::LowSpace { .. }))
     }
 
-    /// [`decide`], but a tiered log goes by its local retention, and keeps a segment until its chunks are verified. In that case
-    /// `due_end` is set.
+    /// Like [`decide`], but a tiered log uses its local retention settings, and keeps a due segment until its
+    /// chunks are verified. In that case `due_end` is set.
     pub(super) fn decide_retention(
         &self,
         state: &LogFields,
@@ -77,7 +79,8 @@ impl<D: Disk> LogInner<D> {
         let Some(tiering) = &config.tiering else { return decide(facts, config) };
         let (leads, is_low) = (state.led_in.is_some(), self.is_low_on_space());
         let is_deleted = facts.first_end <= state.log_start;
-        // It has values that compaction has erased from the bucket. An active segment is not uploaded early for that.
+        // The segment has values that compaction has erased from the bucket. That does not justify an early
+        // upload of the active segment.
         let has_erased = config.cleanup_compact
             && facts.first.base_offset < state.log_start
             && (!facts.first_is_active
@@ -101,7 +104,7 @@ impl<D: Disk> LogInner<D> {
         RetentionDecision::Keep
     }
 
-    /// Local retention waits for the segment that ends at `end`.
+    /// Marks the segment that ends at `end` as due for eviction.
     pub(super) fn eviction_due(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
         let tier = state.tier();
@@ -122,7 +125,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().log_start
     }
 
-    /// The log start offset, for those who must not be told too low a one.
+    /// The log start offset, for callers that cannot accept a lower bound. Fails if that requires a manifest
+    /// that is not loaded.
     pub fn exact_log_start_offset(&self) -> Result<Offset, ReadError> {
         let state = self.inner.state.borrow();
         match state.visible_start() < state.log_start && state.manifest().is_none() {
@@ -136,7 +140,7 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().manifest().cloned()
     }
 
-    /// Takes a manifest that the catalog has committed, or forgets one.
+    /// Installs a manifest that the catalog has committed, or clears it.
     pub fn set_manifest(&self, manifest: Option<Rc<Manifest>>) {
         self.inner.state.borrow_mut().tier().manifest = manifest;
         self.wake_readers();
@@ -147,12 +151,13 @@ impl<D: Disk> PartitionLog<D> {
         std::mem::take(&mut self.inner.state.borrow_mut().tier().is_wanted)
     }
 
-    /// The epoch in which the metadata has this broker lead the partition.
+    /// The leader epoch, if this broker leads the partition according to the metadata.
     pub fn led_in(&self) -> Option<LeaderEpoch> {
         self.inner.state.borrow().led_in
     }
 
-    /// Notes what the metadata says.
+    /// Applies the leadership from the metadata. After an unclean election, a tiered leader becomes
+    /// unverified.
     pub fn set_leadership(&self, led_in: Option<LeaderEpoch>, last_unclean_epoch: LeaderEpoch) {
         let mut state = self.inner.state.borrow_mut();
         if state.leadership_changed(led_in) && state.config.tiering.is_some() {
@@ -165,7 +170,7 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.shared.note_tiering(&state.config);
     }
 
-    /// Notes whether the metadata has it wait for a restore.
+    /// Sets whether the log awaits a restore, according to the metadata.
     pub fn set_restoring(&self, is_restoring: bool) {
         let mut state = self.inner.state.borrow_mut();
         if is_restoring || state.tier.is_some() {
@@ -173,28 +178,28 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    /// Has the records below `end` uploaded without delay.
+    /// Requests an immediate upload of the records below `end`.
     pub fn require_tiered(&self, end: Offset) {
         self.inner.state.borrow_mut().tier().needed_end = self.needed_tiered_end().max(end);
         self.wake_tiering();
     }
 
-    /// Has tiered storage look for work now.
+    /// Wakes the tiering task.
     pub fn wake_tiering(&self) {
         self.inner.shared.tiering_changed.wake();
     }
 
-    /// Whether it must be restored, or compared with the catalog, before it serves.
+    /// Whether the log must be restored, or compared with the catalog, before it serves requests.
     pub fn is_unverified(&self) -> bool {
         self.inner.state.borrow().is_unverified()
     }
 
-    /// It continues what the bucket has.
+    /// Records that the log is consistent with the bucket.
     pub fn set_verified(&self) {
         self.inner.state.borrow_mut().tier().is_unverified = false;
     }
 
-    /// Whether the log has the same history as chunks that reach `end`, and whose last record is of this epoch.
+    /// Whether the log has the same history as chunks that end at `end` with a record of `last_epoch`.
     pub fn continues(&self, end: Offset, last_epoch: Option<LeaderEpoch>) -> bool {
         let state = self.inner.state.borrow();
         let epoch = state.leader_epochs.epoch_for_offset(Offset(end.0 - 1));
@@ -238,12 +243,13 @@ impl<D: Disk> PartitionLog<D> {
         (state.log_start < end && end <= tiered_end).then_some(state.log_start..end)
     }
 
-    /// Forgets the [due eviction](Self::due_eviction) until the next retention check.
+    /// Clears the [due eviction](Self::due_eviction) until the next retention check.
     pub fn postpone_eviction(&self) {
         self.inner.state.borrow_mut().tier().due_end = Offset::ZERO;
     }
 
-    /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no others.
+    /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no
+    /// others.
     pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
         let mut dated = None;
         loop {
@@ -258,7 +264,8 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
-    /// Also the next segment and whether it is the active one, if its age has yet to be read.
+    /// Returns the end of the expired segments. If the next segment's timestamp must be loaded first, also
+    /// returns that segment and whether it is active.
     fn expired_prefix(&self, now_ms: i64) -> (Offset, Option<(SegmentMeta, bool)>) {
         let state = self.inner.state.borrow();
         let ahead = state.segments_ahead(self.inner.index.into());
@@ -293,7 +300,8 @@ impl<D: Disk> PartitionLog<D> {
         (end, None)
     }
 
-    /// The offset below which records may be uploaded: they are stable, and `remote.copy.lag.*` does not hold them back.
+    /// The offset below which records may be uploaded: they are stable, and `remote.copy.lag.*` does not hold
+    /// them back.
     pub fn uploadable_end(&self, now_ms: i64) -> Offset {
         let state = self.inner.state.borrow();
         let Some(tiering) = state.config.tiering.as_ref().filter(|tiering| !tiering.is_copy_disabled) else {
@@ -321,7 +329,8 @@ impl<D: Disk> PartitionLog<D> {
             .min(stable_end)
     }
 
-    /// Completes a chunk of this log with its aborted transactions. Its records are synced when this returns, whatever `durability` says.
+    /// Completes a chunk of this log with its aborted transactions. Its records are synced on return,
+    /// regardless of the `durability` setting.
     pub async fn finish_chunk(&self, chunk: ChunkBuilder) -> Result<(Extent, Bytes), ReadError> {
         let Extent { start, end, .. } = *chunk.extent();
         let aborted = self.inner.undisturbed(async || self.inner.aborted_between(start, end).await).await?;
@@ -336,7 +345,7 @@ impl<D: Disk> ShardStore<D> {
         self.shared.downloads.replace(Some(downloads));
     }
 
-    /// Applies local retention to a log whose chunks below `verified_end` have just been found intact.
+    /// Applies local retention to a log whose chunks below `verified_end` have just been verified.
     pub async fn evict(
         &self,
         log: &PartitionLog<D>,
@@ -357,12 +366,13 @@ impl<D: Disk> ShardStore<D> {
         retained
     }
 
-    /// Notes that a restore has left a gap for records whose pack is damaged. Consumers stop there until `log repair`.
+    /// Records that a restore has left a gap for records whose pack is damaged. Consumers stop there until
+    /// `log repair`.
     pub async fn mark_missing(&self, log: &PartitionLog<D>, offsets: Range<Offset>) -> Result<(), ReadError> {
         self.checkpoint_log(&log.inner, |state| state.records_lost(offsets)).await
     }
 
-    /// The logs that are tiered, or whose remote part is to be deleted.
+    /// The logs that are tiered, or whose remote data awaits deletion.
     pub fn tiered_logs(&self) -> Vec<PartitionLog<D>> {
         let logs = self.shared.logs.borrow();
         logs.iter()
@@ -372,7 +382,7 @@ impl<D: Disk> ShardStore<D> {
             .collect()
     }
 
-    /// Returns when one of the [tiered logs](Self::tiered_logs) is new, or has another config or leader.
+    /// Waits until one of the [tiered logs](Self::tiered_logs) is added, or changes its config or leader.
     pub async fn tiered_logs_changed(&self) {
         self.shared.tiering_changed.wait().await;
     }

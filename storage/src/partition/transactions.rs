@@ -1,11 +1,13 @@
-//! Transactions of one log: which are open, what the last stable offset follows from, and how a marker is taken back. Pure.
+//! The transaction state of a log: open transactions, the last stable offset, and rollback on truncation. No
+//! I/O.
 //!
-//! The last stable offset is a function of the log below the high watermark and of nothing else: the first offset of the oldest transaction that has no marker
-//! there, or the high watermark. So it is the same on every replica, and never moves back. A transaction whose marker is not below the high watermark therefore
-//! counts as open still.
+//! The last stable offset depends only on the log below the high watermark. It is the first offset of the
+//! oldest transaction that has no marker there, or else the high watermark. It is therefore the same on every
+//! replica, and never moves back. A transaction whose marker is at or above the high watermark still counts
+//! as open.
 //!
-//! Where a transaction begins or ends at or above the high watermark, the producer's state of before is kept until the high watermark has passed: a truncation
-//! may have to put it back.
+//! When a transaction begins or ends at or above the high watermark, the producer's previous state is kept
+//! until the high watermark passes that offset, because a truncation may have to restore it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,32 +17,31 @@ use crate::aborted::Aborted;
 use crate::partition::producer_state::{BatchKind, ProducerBatch, ProducerEntry, ProducerStates};
 use crate::types::{Offset, ProducerId};
 
-/// The version of the protocol since which each transaction has its own epoch (KIP-890).
+/// The first transaction protocol version in which each transaction has its own epoch (KIP-890).
 pub(crate) const EPOCH_PER_TRANSACTION: i16 = 2;
 
 /// An open transaction of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// The producer's epoch.
     pub producer_epoch: i16,
-    /// Its first offset that the log still has.
+    /// The first offset of the transaction, clamped to the log start.
     pub start: Offset,
 }
 
-/// What to do with a marker that comes from a coordinator.
+/// The result of validating a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MarkerCheck {
-    /// Append it, also if there is no transaction to be ended: it keeps out what is late.
+    /// Append the marker, even without an open transaction: it fences late batches.
     Append,
-    /// It is there already, and nothing has come from the producer since.
+    /// The marker is already in the log, and the producer has appended nothing since.
     Repeated { offset: Offset, timestamp_ms: i64 },
-    /// Its producer epoch is none that can end anything.
+    /// The marker's producer epoch is too old to end a transaction.
     StaleProducerEpoch { current: i16 },
-    /// Another coordinator has taken over since.
+    /// The marker's coordinator epoch is stale.
     Fenced { current: i32 },
 }
 
-/// Decides about a marker; `entry` is what is known of its producer.
+/// Validates a marker against the state of its producer.
 pub(crate) fn check_marker(
     entry: Option<&ProducerEntry>,
     producer_epoch: i16,
@@ -63,31 +64,31 @@ pub(crate) fn check_marker(
     }
 }
 
-/// A producer as it was before a transaction began or ended.
+/// A producer's state before a transaction began or ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Undo {
     /// Offset of the transaction's first batch, or of its marker.
     pub at: Offset,
     pub producer_id: ProducerId,
-    /// `None`: it was not known.
+    /// `None` if the producer was unknown.
     pub before: Option<ProducerEntry>,
 }
 
 impl Undo {
-    /// First offset of the transaction that was ended here, if one was.
+    /// The first offset of the transaction that this entry's marker ended, if any.
     fn ended_start(&self) -> Option<Offset> {
         self.before.as_ref()?.transaction_start
     }
 }
 
-/// What a log with transactions knows of them, besides its producers' state.
+/// The transaction state of a log, in addition to its producer state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Transactions {
-    /// By first offset. A transaction without a marker, or with one that is not below the high watermark.
+    /// The transactions without a marker below the high watermark, by first offset.
     unstable: BTreeMap<Offset, Unstable>,
     /// In order of offset; none is below the high watermark.
     undo: VecDeque<Undo>,
-    /// Those that were aborted, in the order of their markers, which are in the active segment or behind it.
+    /// The aborted transactions whose markers are in the active segment or not yet flushed, in marker order.
     aborted: Vec<Aborted>,
 }
 
@@ -95,14 +96,15 @@ pub(crate) struct Transactions {
 enum Unstable {
     Open {
         producer_id: ProducerId,
-        /// When its first batch was appended here. Of one that was open at a start: the timestamp of its last batch by then. Milliseconds since the epoch.
+        /// The wall-clock time of the first append. After a restart, the timestamp of the transaction's last
+        /// batch before it.
         since_ms: i64,
     },
     Ended,
 }
 
 impl Transactions {
-    /// The transactions of a log with these producers. None if there is nothing to be known.
+    /// Rebuilds the state from the producers and the saved entries. Returns `None` if it would be empty.
     pub fn restored(
         producers: &ProducerStates,
         undo: VecDeque<Undo>,
@@ -117,12 +119,12 @@ impl Transactions {
         (!transactions.is_empty()).then(|| Box::new(transactions))
     }
 
-    /// Nothing is known that the log's producers do not tell.
     pub fn is_empty(&self) -> bool {
         self.unstable.is_empty() && self.undo.is_empty() && self.aborted.is_empty()
     }
 
-    /// A batch of a transaction, or a marker, has come to the log's end at `now_ms`; `before` is what was known of its producer.
+    /// Records a transactional batch or marker that was appended at `now_ms`. `before` is the producer's
+    /// previous state.
     pub fn appended(
         &mut self,
         batch: &ProducerBatch,
@@ -158,7 +160,7 @@ impl Transactions {
         }
     }
 
-    /// Everything below `high_watermark` stays.
+    /// Drops the undo entries below `high_watermark`. The transactions that ended there become stable.
     pub fn committed(&mut self, high_watermark: Offset) {
         while let Some(undo) = self.undo.pop_front_if(|undo| undo.at < high_watermark) {
             if let Some(start) = undo.ended_start() {
@@ -167,7 +169,8 @@ impl Transactions {
         }
     }
 
-    /// What [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug) does: every marker counts.
+    /// Implements [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug): treats every marker
+    /// as replicated.
     pub fn forget_ended(&mut self) {
         self.unstable.retain(|_, unstable| matches!(unstable, Unstable::Open { .. }));
     }
@@ -178,7 +181,7 @@ impl Transactions {
         self.unstable.iter().find(is_open).map(|(start, _)| *start)
     }
 
-    /// Since when the oldest transaction without a marker has been open. Milliseconds since the epoch.
+    /// The start time of the oldest transaction without a marker, in milliseconds since the epoch.
     pub fn open_since_ms(&self) -> Option<i64> {
         let since = self.unstable.values().find_map(|unstable| match unstable {
             Unstable::Open { since_ms, .. } => Some(*since_ms),
@@ -188,12 +191,12 @@ impl Transactions {
         since.filter(|since_ms| *since_ms > 0)
     }
 
-    /// The aborted ones that no closed segment tells of.
+    /// The aborted transactions that are not in the index of a closed segment.
     pub fn aborted(&self) -> &[Aborted] {
         &self.aborted
     }
 
-    /// Closed segments tell of all that was aborted below `end`.
+    /// Drops the aborted transactions below `end`, which are now in the indexes of closed segments.
     pub fn aborted_written(&mut self, end: Offset) {
         self.aborted.drain(..self.aborted.partition_point(|aborted| aborted.marker < end));
     }
@@ -203,13 +206,14 @@ impl Transactions {
         self.unstable.first_key_value().map(|(start, _)| *start)
     }
 
-    /// What may have to be taken back of a log that ends at `end`.
+    /// Returns the undo entries below `end`.
     pub fn undo_in(transactions: &Option<Box<Self>>, end: Offset) -> Vec<Undo> {
         let undo = transactions.iter().flat_map(|transactions| &transactions.undo);
         undo.take_while(|undo| undo.at < end).cloned().collect()
     }
 
-    /// Makes the producers what they were before the first transaction began or ended at or behind `end`, which is not below the high watermark.
+    /// Restores the producers to their state before any transaction began or ended at or after `end`. Only
+    /// changes at or above the high watermark can be undone.
     pub fn take_back(&mut self, end: Offset, producers: &mut ProducerStates) {
         while let Some(undo) = self.undo.pop_back_if(|undo| undo.at >= end) {
             match undo.before {
@@ -219,12 +223,11 @@ impl Transactions {
         }
     }
 
-    /// What remains to be undone.
     pub fn into_undo(self) -> VecDeque<Undo> {
         self.undo
     }
 
-    /// Bytes on the heap, about.
+    /// The approximate heap usage.
     pub fn heap_bytes(&self) -> usize {
         size_of::<Self>()
             + self.undo.capacity() * size_of::<Undo>()
@@ -232,7 +235,7 @@ impl Transactions {
             + self.unstable.len() * size_of::<(Offset, Unstable)>()
     }
 
-    /// What holds after each change.
+    /// Asserts the invariants that hold after each change.
     pub fn check(&self, producers: &ProducerStates, high_watermark: Offset) {
         let started =
             producers.entries().filter_map(|entry| Some((entry.transaction_start?, entry.producer_id)));
@@ -244,7 +247,7 @@ impl Transactions {
         });
         assert!(
             open.eq(started.iter().copied()),
-            "open are those that producers have: {self:?}, {started:?}"
+            "open transactions match the producer state: {self:?}, {started:?}"
         );
         assert!(self.undo.front().is_none_or(|undo| undo.at >= high_watermark), "{self:?}");
         assert!(self.undo.iter().is_sorted_by(|a, b| a.at < b.at), "{self:?}");

@@ -1,9 +1,10 @@
-//! A follower's log gives up its end, or all of it, because its leader has something else there (KIP-101).
+//! Truncation of a follower's log where it diverges from the leader's (KIP-101).
 //!
-//! What is to stay is brought into segments first. Then a checkpoint says where the log ends now: from that moment on the rest is gone, although it still
-//! lies in segment files and in the journal. The checkpoint says that files are to be cut there, so that a start does it if the machine was faster; and up to
-//! which commit the journal has nothing to add, so that nothing comes back from there. When the files are cut, a second checkpoint takes the first remark
-//! back, and only then anything is appended again. This happens after elections and costs some syncs.
+//! The log is first flushed to segments. A checkpoint with the new end then commits the truncation, although
+//! the removed data is still in segment files and in the journal. This checkpoint has the `is_truncated`
+//! flag, so that recovery truncates the files after a crash, and the commit up to which journal entries are
+//! ignored, so that replay does not resurrect the data. Once the files are truncated, a second checkpoint
+//! clears the flag, and only then do appends resume. Truncations follow elections and cost several syncs.
 
 use std::{collections::VecDeque, ops::ControlFlow, rc::Rc};
 
@@ -26,26 +27,26 @@ use crate::store::ShardStore;
 use crate::store::checkpoint::{Integrity, PartitionCheckpoint, RecordBuilder};
 use crate::types::{Offset, ProducerId, TopicIdPartition};
 
-/// Where a log is to end.
+/// The new end of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NewEnd<'a> {
-    /// What lies behind this offset goes.
+    /// Removes the records from this offset on.
     At(Offset),
     /// The log ends with its last batch below `limit`, but not before `floor`.
     LastBatch { floor: Offset, limit: Offset },
-    /// Everything goes, and the log goes on here.
+    /// Removes all records, and restarts the log at this offset.
     RestartAt(Offset, &'a Seed),
-    /// Everything goes, and the log that was set aside takes its place.
+    /// Replaces the whole log with the stash.
     Aside,
 }
 
-/// What is left of a log.
+/// The state of a log after a truncation.
 #[derive(Debug)]
 pub(crate) struct Truncation {
     pub end: Offset,
     pub log_start: Offset,
     pub segments: Vec<SegmentMeta>,
-    /// Whether the last of them is shorter than it was.
+    /// Whether the last remaining segment is shortened.
     pub is_last_shorter: bool,
     pub epochs: LeaderEpochCache,
     pub producers: ProducerStates,
@@ -53,7 +54,7 @@ pub(crate) struct Truncation {
 }
 
 impl Truncation {
-    /// An empty log that goes on at `at`.
+    /// An empty log that starts at `offset`.
     fn empty(at: Offset) -> Self {
         Truncation {
             end: at,
@@ -67,7 +68,7 @@ impl Truncation {
     }
 }
 
-/// While this lives nothing is appended to the log, and nobody opens its segments.
+/// Blocks appends until it is dropped. Dropping it also unblocks segment reads.
 struct Truncating<'a, D: Disk>(&'a LogInner<D>);
 
 impl<'a, D: Disk> Truncating<'a, D> {
@@ -85,18 +86,19 @@ impl<D: Disk> Drop for Truncating<'_, D> {
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Cuts off what a log holds from `to` on, which must be where a batch begins or the log ends. Durable when it returns: no crash brings anything
-    /// back. Producers and epochs are what they were then; the high watermark is not beyond the end. Appends are refused meanwhile.
+    /// Durably removes the records from `to` on, which must be a batch boundary. Rolls back the producer
+    /// state and leader epochs, and caps the high watermark at the new end. Appends are rejected during the
+    /// truncation.
     ///
     /// # Errors
-    /// The partition is not here or offline, `to` is not within the log or lies amid a batch, or the disk fails.
+    /// The partition is unknown or offline, `to` is outside the log or inside a batch, or the disk fails.
     pub async fn truncate_to(&self, id: &TopicIdPartition, to: Offset) -> Result<(), ReadError> {
         self.truncate(id, NewEnd::At(to)).await.map(drop)
     }
 
-    /// Like [`truncate_to`](Self::truncate_to) `limit`, but if compaction has left a gap there, truncates to the start of the gap, or to
-    /// `floor`. Readers could not reach the end of a log that ends in a gap. Does nothing if retention has passed `limit`. Returns the
-    /// log end offset.
+    /// Like [`truncate_to`](Self::truncate_to) `limit`, but if compaction has left a gap there, truncates to
+    /// the start of the gap, or to `floor`. Readers could not reach the end of a log that ends in a gap. Does
+    /// nothing if retention has passed `limit`. Returns the log end offset.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -109,7 +111,7 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, NewEnd::LastBatch { floor, limit }).await
     }
 
-    /// Drops all that a log holds and lets it go on at `at`: the leader has nothing older. Durable when it returns.
+    /// Durably removes all records and restarts the log at `offset`, because the leader has nothing older.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -127,11 +129,11 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, NewEnd::RestartAt(at, seed)).await.map(drop)
     }
 
-    /// Replaces a log with the one that was [set aside](crate::PartitionLog::set_aside), if there is one. A crash meanwhile leaves an empty
-    /// log, and the former one still set aside.
+    /// Replaces a log with its [stash](crate::PartitionLog::create_stash), if it has one. A crash during the
+    /// restore leaves an empty log and an intact stash.
     ///
     /// # Errors
-    /// As [`truncate_to`](Self::truncate_to), or what was set aside is incomplete: then nothing has changed.
+    /// As [`truncate_to`](Self::truncate_to), or the stash is incomplete, in which case nothing changes.
     pub async fn restore_aside(&self, id: &TopicIdPartition) -> Result<(), ReadError> {
         self.truncate(id, NewEnd::Aside).await.map(drop)
     }
@@ -153,7 +155,7 @@ impl<D: Disk> ShardStore<D> {
         let _lock = log.lock_flushed().await?;
         let _writing = log.writing().await;
         log.state.borrow().check_available()?;
-        // Its copy may be complete by now.
+        // The log is moving to another directory, and the copy may already be complete.
         if log.state.borrow().is_sealed {
             return Err(ReadError::Deleted);
         }
@@ -183,12 +185,12 @@ impl<D: Disk> ShardStore<D> {
         };
         let done = match self.announce(&log, &truncation).await {
             Ok(checkpoint) => self.carry_out(&log, truncation, checkpoint, former).await,
-            // Nothing has happened.
+            // The truncation was not committed, so the log is unchanged.
             Err(error) if error.is_out_of_space() => return Err(error.into()),
             Err(error) => Err(error),
         };
         if let Err(error) = &done {
-            // What is on disk is not what is in memory; a start makes it so.
+            // Disk and memory now disagree, and only recovery can reconcile them.
             log.take_offline(format!("log truncation failed: {error}"));
             shared.fail(error);
         }
@@ -196,7 +198,8 @@ impl<D: Disk> ShardStore<D> {
         Ok(done.map(|()| log.state.borrow().log_end)?)
     }
 
-    /// From the moment on that this returns the log ends there, whatever lies in its files.
+    /// Writes the checkpoint that commits the truncation. From then on, the log ends there regardless of its
+    /// files.
     async fn announce(
         &self,
         log: &Rc<LogInner<D>>,
@@ -242,7 +245,7 @@ impl<D: Disk> ShardStore<D> {
         mut checkpoint: PartitionCheckpoint,
         former: Option<FormerLog>,
     ) -> Result<(), StorageError> {
-        assert!(checkpoint.is_truncated && checkpoint.flushed_end == left.end, "{}: not announced", log.id);
+        assert!(checkpoint.is_truncated && checkpoint.flushed_end == left.end, "{}: not committed", log.id);
         let shared = &self.shared;
         let before = log.state.borrow().segments.clone();
         shared.files.remove_log(log.index);
@@ -268,7 +271,7 @@ impl<D: Disk> ShardStore<D> {
             partition = %format_args!("{}-{}", log.topic, log.id.partition),
             from = log.state.borrow().log_end.0, to = left.end.0, log_start = left.log_start.0, "log truncated"
         );
-        // The names are gone by now: what was opened beforehand, or meanwhile, does not stay either.
+        // The files are unlinked now, so also drop any handles that were cached during the awaits.
         shared.files.remove_log(log.index);
         if log.state.borrow().is_damaged() {
             shared.damage_changed();
@@ -325,11 +328,11 @@ impl<D: Disk> LogInner<D> {
         Ok(self.state.borrow().first_batch_offset())
     }
 
-    /// What is left when the log ends at `to`.
+    /// Computes the state of the log after a truncation to `to`.
     async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         let (mut segments, log_start, mut epochs) = {
             let state = self.state.borrow();
-            // Its batches cannot be told from garbage before it is rewritten.
+            // Batch boundaries in a corrupt segment cannot be trusted until it is repaired.
             if let Some((segment, _)) = state
                 .segment_ranges()
                 .find(|(s, offsets)| s.is_corrupt && offsets.start < to && to < offsets.end)
@@ -347,8 +350,8 @@ impl<D: Disk> LogInner<D> {
         if let Some(&last) = segments.last() {
             let size = self.position_of(&last, active == Some(last.base_offset), to).await?;
             is_last_shorter = size < last.size;
-            let last = segments.last_mut().expect("looked at above");
-            // A segment that compaction has made is the active one now, which is known by its first revision.
+            let last = segments.last_mut().expect("checked above");
+            // A compacted segment may become the active one, which is always cached under revision 0.
             *last = SegmentMeta { size, max_timestamp: None, revision: 0, aborted_crc: None, ..*last };
         }
         epochs.truncate_back(to);
@@ -358,7 +361,8 @@ impl<D: Disk> LogInner<D> {
         Ok(Truncation { end: to, log_start, segments, is_last_shorter, epochs, producers, transactions })
     }
 
-    /// The producers as they were when the log ended at `to`, and what of their transactions may still have to be taken back. `segments` are those of then.
+    /// Returns the producer state as of offset `to`, and the remaining undo entries. `segments` are the
+    /// segments after the truncation.
     async fn producers_at(
         &self,
         to: Offset,
@@ -375,7 +379,8 @@ impl<D: Disk> LogInner<D> {
         }
         let has_markers = producers.entries().any(|entry| entry.coordinator_epoch.is_some());
         if is_committed && (has_markers || !transactions.is_empty()) {
-            // An unclean election. What markers below the high watermark have replaced nobody remembers.
+            // After an unclean election, rebuild the state, because markers below the high watermark have no
+            // undo entries.
             producers = ProducerStates::default();
             self.replay_producers(&mut producers, |_| true, segments).await?;
         } else {
@@ -388,7 +393,7 @@ impl<D: Disk> LogInner<D> {
         Ok((producers, transactions.into_undo()))
     }
 
-    /// Where in a segment the batch begins whose first offset is `to`, or the one behind the gap that `to` lies in.
+    /// The position in a segment of the batch that starts at `to`, or of the next batch if `to` is in a gap.
     async fn position_of(
         &self,
         segment: &SegmentMeta,
@@ -419,13 +424,13 @@ impl<D: Disk> LogInner<D> {
                 }
                 (Some(position), _) if is_amid => {
                     let what = format!("cannot truncate to offset {to}, which is inside a batch");
-                    // The directory, because this says nothing about the segment's integrity.
+                    // Report the directory, so that the segment is not marked as corrupt.
                     let path = self.directory();
                     return Err(
                         StorageError::Corrupt { path, position, what, partitions: vec![self.id] }.into()
                     );
                 }
-                // The index is wrong: from the start.
+                // The index is wrong, so retry from the start of the segment.
                 (None, ScanEnd::NotABatch(_)) => {}
                 _ => return Ok(found.unwrap_or(scanned.position)),
             }
@@ -433,7 +438,7 @@ impl<D: Disk> LogInner<D> {
         Err(self.damaged(segment, 0, "not a record batch").into())
     }
 
-    /// Learns of some producers again from all that these segments hold of them.
+    /// Rebuilds the state of the selected producers by scanning `segments`.
     async fn replay_producers(
         &self,
         producers: &mut ProducerStates,
@@ -455,7 +460,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Cuts a segment's file, which becomes the active one. Its index files say too much.
+    /// Truncates the file of the segment that becomes active, and removes its outdated indexes.
     async fn shorten(&self, active: &SegmentMeta) -> Result<(), StorageError> {
         let (disk, directory) = (&self.shared.disk, self.directory());
         remove_index(disk, &directory, active.base_offset).await?;
@@ -469,7 +474,7 @@ impl<D: Disk> LogInner<D> {
         Ok(file.sync_data().await?)
     }
 
-    /// At a start: brings to an end what a checkpoint says was begun. `segments` are the files that were found.
+    /// Completes an interrupted truncation during recovery. `segments` are the files found on disk.
     pub(super) async fn truncate_files(
         &self,
         segments: &mut Vec<SegmentMeta>,

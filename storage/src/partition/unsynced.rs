@@ -1,28 +1,31 @@
-//! `flush.messages` and `flush.ms`: when what was only written has to be synced too. Pure.
+//! `flush.messages` and `flush.ms`: decides when written data must be synced. No I/O.
 //!
-//! They matter with [`Durability::Write`] alone; otherwise everything is synced before it is acknowledged. A sync is the journal's, so it covers all
-//! partitions of the shard: one topic's demand is every topic's gain.
+//! These settings matter only with [`Durability::Write`]; otherwise everything is synced before it is
+//! acknowledged. A journal sync covers all partitions of the shard, whichever topic required it.
 
 use crate::clock::{MonotonicMs, WallClockMs};
 use crate::config::LogConfig;
 use crate::journal::Durability;
 
-/// What of one log may not be synced yet.
+/// Tracks the records of a log that may not be synced yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Unsynced {
     /// Records since the last sync.
     records: i64,
-    /// When the first of them came.
+    /// The wall-clock time of the first unsynced append.
     since_ms: WallClockMs,
-    /// The same on the store's clock, which goes by seconds.
+    /// The same time on the store's monotonic clock, which ticks once per second.
     since_tick_ms: MonotonicMs,
-    /// The commit that holds the last of them.
+    /// The commit of the last append.
     last_commit: u64,
 }
 
 impl Unsynced {
-    /// How durable an append of `records` records has to be; everything up to commit `synced` is synced. An append brings the wall clock along and no other,
-    /// because it is made too often for a second look; if that was set back meanwhile, nobody knows how long ago the first record came, and a sync is due.
+    /// Counts an append of `records` records and returns its required durability. `synced` is the last synced
+    /// commit.
+    ///
+    /// The age is measured on the wall clock, because appends are too frequent to read a second clock. If
+    /// that clock has moved back, the age is unknown and a sync is due.
     pub fn durability(
         &mut self,
         config: &LogConfig,
@@ -46,12 +49,12 @@ impl Unsynced {
         if is_due { Durability::Sync } else { Durability::Write }
     }
 
-    /// The append has gone to this commit.
+    /// Records the commit of the latest append.
     pub fn note(&mut self, commit: u64) {
         self.last_commit = commit;
     }
 
-    /// When a sync is due although nothing more is appended.
+    /// The deadline for a sync if nothing more is appended.
     pub fn due_ms(&self, config: &LogConfig) -> Option<MonotonicMs> {
         (self.records > 0 && config.flush_ms < i64::MAX).then(|| self.since_tick_ms + config.flush_ms)
     }
@@ -101,7 +104,7 @@ mod tests {
         assert_eq!(
             log.durability(&config, Write, 3, 1, at(101)),
             Write,
-            "the clock starts anew after a sync"
+            "the timer restarts after a sync"
         );
         log.note(4);
         assert_eq!(log.due_ms(&config), Some(MonotonicMs(201)));

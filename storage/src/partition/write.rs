@@ -1,4 +1,4 @@
-//! Moving one partition's batches from memory into its segment files, in large aligned pieces.
+//! Writes a partition's batches from memory to its segment files in large aligned writes, and rolls segments.
 
 use crate::{
     disk::{BLOCK, Disk, DiskFile, OpenMode, block_align},
@@ -19,33 +19,34 @@ use futures::lock::MutexGuard;
 use protocol::records::BatchView;
 use std::rc::Rc;
 
-/// Size of one write, unless a single batch is larger, or less may be under way. Bytes.
+/// The size of one write, unless a single batch is larger or the I/O limit is lower.
 pub(super) const WRITE_BYTES: usize = 512 << 10;
-/// The same for a durable write. Larger than a commit, so that a log catches up while its appends still go through the journal.
+/// The size of a durable write. Larger than a commit, so that a log catches up while its appends still go
+/// through the journal.
 const DURABLE_WRITE_BYTES: usize = 2 << 20;
 
-/// What comes next for a partition.
+/// The next step of writing a partition.
 pub(crate) enum Step {
-    /// Nothing (more) to write, at present.
+    /// There is currently nothing to write.
     Nothing,
-    /// The active segment has to be closed, or there is none.
+    /// The active segment must be rolled, or does not exist.
     Roll,
-    /// These batches go behind the active segment's end.
+    /// Append these batches to the active segment.
     Write(Vec<(TailBatch, Bytes)>),
-    /// This large batch goes there, in a buffer that is laid out for the place.
+    /// Append this large batch, whose buffer is already aligned for its position.
     Whole(TailBatch, LargeBatchBuffer),
 }
 
-/// Who writes.
+/// The kind of segment writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteMode {
-    /// The flusher and other maintenance: what is in the journal, synced at the end.
+    /// The flusher and other maintenance: writes journaled batches, and syncs at the end.
     Flush,
-    /// For large batches that commits wait for: durable write by write.
+    /// The journal bypass: each write is durable, because commits wait for it.
     Durable,
 }
 
-/// Nobody else writes to the log's segments for as long as this lives.
+/// Exclusive write access to a log's segments.
 pub(crate) struct WritingGuard<'a, D: Disk>(&'a LogInner<D>);
 
 impl<D: Disk> Drop for WritingGuard<'_, D> {
@@ -55,7 +56,7 @@ impl<D: Disk> Drop for WritingGuard<'_, D> {
     }
 }
 
-/// Counts as waiting for a log's [`WritingGuard`] for as long as this lives.
+/// Counts as a waiter for a log's [`WriteGuard`] until it is dropped.
 struct WaitingWriter<'a, D: Disk>(&'a LogInner<D>);
 
 impl<D: Disk> Drop for WaitingWriter<'_, D> {
@@ -68,7 +69,8 @@ impl<D: Disk> Drop for WaitingWriter<'_, D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Writes all batches of commits up to `up_to` to segment files and syncs them. The caller holds the maintenance lock.
+    /// Writes all batches of commits up to `up_to` to segment files and syncs them. The caller holds the
+    /// maintenance lock.
     pub(crate) async fn flush(&self, up_to: u64) -> Result<(), StorageError> {
         let _writing = self.writing().await;
         let mut unsynced = None;
@@ -80,7 +82,8 @@ impl<D: Disk> LogInner<D> {
         written
     }
 
-    /// Takes the maintenance lock with the whole log in synced segments. The caller keeps appends away.
+    /// Takes the maintenance lock and flushes the whole log to synced segments. The caller must prevent
+    /// concurrent appends.
     pub(crate) async fn lock_flushed(&self) -> Result<MutexGuard<'_, ()>, StorageError> {
         let shared = &self.shared;
         loop {
@@ -89,16 +92,16 @@ impl<D: Disk> LogInner<D> {
             let lock = shared.maintenance.lock().await;
             shared.check_healthy()?;
             self.flush(u64::MAX).await.inspect_err(|error| shared.note_flush_error(error))?;
-            // The log start may have moved meanwhile.
+            // A concurrent change of the log start may have added a commit.
             if self.state.borrow().last_commit <= shared.durable.get() {
                 return if shared.switches.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };
             }
         }
     }
 
-    /// The same, and with no part of the log in retained files.
+    /// Like `lock_flushed`, but also drains the log's data from retained files.
     pub(crate) async fn lock_drained(&self) -> Result<MutexGuard<'_, ()>, StorageError> {
-        // Most of it without the lock, which would stop the flusher.
+        // Drain most of the data before taking the lock, which blocks the flusher.
         self.drain(Place::MIN..Place::MAX).await?;
         let lock = self.lock_flushed().await?;
         self.drain(Place::MIN..Place::MAX).await?;
@@ -110,8 +113,9 @@ impl<D: Disk> LogInner<D> {
         self.shared.retained.table().has_spans(self.id, Place::new(active.base_offset, position)..Place::MAX)
     }
 
-    /// Writes all batches of commits up to `up_to` to segment files, and opens new ones by `roll`. Leaves in `unsynced` the file that has to be synced, also
-    /// if the rest could not be written: for whoever comes next it is written. For whoever has the log for writing.
+    /// Writes all batches of commits up to `up_to` to segment files, using `roll` to open new ones. The
+    /// caller must hold the write lock, and must sync the file left in `unsynced` even after an error,
+    /// because later flushes treat its data as written.
     pub(crate) async fn write_pending(
         &self,
         up_to: u64,
@@ -141,15 +145,16 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Waits until nobody else writes to the log's segments, and is the one who does.
+    /// Acquires the write lock on the log's segments.
     pub(crate) async fn writing(&self) -> WritingGuard<'_, D> {
         self.waiting_writers.update(|count| count + 1);
         let _waiting = WaitingWriter(self);
         self.shared.written.wait_until(|| self.writer.get().is_none()).await;
-        self.try_writing().expect("nobody writes")
+        self.try_writing().expect("the write lock is free")
     }
 
-    /// The same for [`WriteMode::Durable`], after all who wait in [`writing`](Self::writing).
+    /// Acquires the write lock for [`WriteMode::Durable`], giving priority to the waiters in
+    /// [`lock_writes`](Self::lock_writes).
     pub(super) async fn writing_after_others(&self) -> WritingGuard<'_, D> {
         let is_free = || self.writer.get().is_none() && self.waiting_writers.get() == 0;
         self.shared.written.wait_until(is_free).await;
@@ -157,7 +162,7 @@ impl<D: Disk> LogInner<D> {
         WritingGuard(self)
     }
 
-    /// The same, if nobody writes at present.
+    /// Acquires the write lock if it is free.
     pub(crate) fn try_writing(&self) -> Option<WritingGuard<'_, D>> {
         if self.writer.get().is_some() {
             return None;
@@ -166,10 +171,11 @@ impl<D: Disk> LogInner<D> {
         Some(WritingGuard(self))
     }
 
-    /// What is to be written next of commits up to `up_to`.
+    /// Plans the next write, for commits up to `up_to`.
     pub(crate) fn next_step(&self, mode: WriteMode, up_to: u64) -> Step {
         let state = self.state.borrow();
-        // A commit that waits for a large batch must not wait for ever: also of a log that is being deleted it is written.
+        // Large batches are written even if the log is being deleted, because their commits would otherwise
+        // wait forever.
         if mode == WriteMode::Flush && !state.is_online() {
             return Step::Nothing;
         }
@@ -217,8 +223,8 @@ impl<D: Disk> LogInner<D> {
         if batches.is_empty() { Step::Nothing } else { Step::Write(batches) }
     }
 
-    /// Writes batches at the active segment's end. `last_block` is what the segment holds from the last block boundary on, if the caller
-    /// knows; answers the same for the next call.
+    /// Appends batches to the active segment. `last_block` is the segment's last, partial block, if the
+    /// caller has it. Returns the new last block.
     pub(crate) async fn write(
         &self,
         mode: WriteMode,
@@ -253,7 +259,7 @@ impl<D: Disk> LogInner<D> {
         file.write_at(start, &buffer, len).await?;
 
         self.written(batches, start + len as u64, len);
-        // A copy: a slice would keep the whole buffer from its pool.
+        // Copy, because a slice would keep the whole buffer from returning to its pool.
         Ok(Bytes::copy_from_slice(&buffer.slice(at - at % BLOCK..at)))
     }
 
@@ -273,7 +279,8 @@ impl<D: Disk> LogInner<D> {
         Some(bytes.into())
     }
 
-    /// Writes a large batch at the active segment's end, out of the buffer that readers have it from. Answers as `write`.
+    /// Appends a large batch to the active segment directly from its cached buffer. Returns the new last
+    /// block.
     pub(crate) async fn write_whole(
         &self,
         mode: WriteMode,
@@ -281,7 +288,7 @@ impl<D: Disk> LogInner<D> {
         buffer: &LargeBatchBuffer,
     ) -> Result<Bytes, StorageError> {
         let active = *self.state.borrow().segments.last().expect("a roll has opened a segment");
-        assert_eq!(buffer.position, Some(active.size), "the buffer is laid out for this place");
+        assert_eq!(buffer.position, Some(active.size), "the buffer is aligned for this position");
         let file = self.active_file(mode, active.base_offset).await?;
         let end = buffer.lead + buffer.bytes;
         self.preallocate(&file, active.size + buffer.bytes as u64).await?;
@@ -293,15 +300,15 @@ impl<D: Disk> LogInner<D> {
         Ok(Bytes::copy_from_slice(&buffer.data.slice(end - end % BLOCK..end)))
     }
 
-    /// Batches are in the active segment, whose file reaches to `file_end` at least.
+    /// Records that `batches` are in the active segment, whose file is now at least `file_end` bytes long.
     pub(crate) fn written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
         let mut state = self.state.borrow_mut();
         for (batch, slice) in batches {
-            let view = BatchView::parse(slice).expect("a batch that was appended is a batch");
+            let view = BatchView::parse(slice).expect("appended batches are valid");
             assert_eq!(
                 view.base_offset(),
                 batch.base_offset.0,
-                "memory holds the batch that the log has there"
+                "the cached batch has the expected offset"
             );
             state.written_to_segment(batch, ProducerBatch::of(&view).as_ref());
         }
@@ -310,7 +317,7 @@ impl<D: Disk> LogInner<D> {
         self.shared.note_flushed(batches.iter().map(|(b, _)| b.size as usize).sum(), written_bytes);
     }
 
-    /// Waits until so much more may be under way to the disk.
+    /// Acquires an I/O permit for a write of `bytes`.
     async fn pass(&self, mode: WriteMode, bytes: usize) -> IoPermit<'_> {
         let shared = &self.shared;
         match mode {
@@ -328,7 +335,7 @@ impl<D: Disk> LogInner<D> {
         Ok(shared.files.open_through(&shared.disk, (self.index, base_offset, 0), path).await?)
     }
 
-    /// Closes the active segment, if there is one, and opens the next at the end of what is written. Both are durable when it returns.
+    /// Closes the active segment, if any, and opens a new one at `written_end`. Both are durable on return.
     pub(crate) async fn roll(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         shared.retained.sync_tombstones().await?;
@@ -336,7 +343,7 @@ impl<D: Disk> LogInner<D> {
         let active = self.state.borrow().segments.last().copied();
         if let Some(active) = active {
             if active.is_shared && active.size == 0 {
-                // There is nothing to close: the next segment would have its name.
+                // An empty segment cannot be rolled, because the next one would have the same name.
                 return self.part_from_backup(&active).await;
             }
             if !active.is_corrupt && self.has_spans_from(&active, active.size - active.size % BLOCK as u64) {
@@ -347,7 +354,7 @@ impl<D: Disk> LogInner<D> {
             file.sync_data().await?;
             add(&shared.counters.segment_syncs, 1);
             self.index_aborted(&active).await?;
-            // A copy: until the next segment is there, readers of this one go on using the original.
+            // Clone the index, because readers use the original until the next segment exists.
             let index = self.state.borrow().active_index.clone();
             if index.indexed_from() == 0 {
                 self.write_index_files(active.base_offset, &index).await?;
@@ -362,7 +369,7 @@ impl<D: Disk> LogInner<D> {
         let file = shared.disk.open(&self.segment_file(base_offset, "log"), OpenMode::CREATE).await?;
         let old_bytes = file.len().await?;
         if old_bytes > 0 && !is_recycled {
-            // Left behind by a crash before its directory entry counted for anything.
+            // A crash left this file behind before it became part of the log.
             file.truncate(0).await?;
         }
         shared.disk.sync_dir(&self.directory()).await?;
@@ -381,12 +388,13 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Takes off a segment's file what lies behind its batches. If its age is told by the file's modification time, that stays the time of the last append.
+    /// Truncates a segment file to the end of its batches. Preserves the modification time if the segment's
+    /// age depends on it.
     pub(crate) async fn trim(&self, file: &D::File, segment: &SegmentMeta) -> Result<(), StorageError> {
         self.trim_to(file, segment, segment.size).await
     }
 
-    /// The same, but leaves `len` bytes.
+    /// Like `trim`, but truncates to `len` bytes.
     pub(super) async fn trim_to(
         &self,
         file: &D::File,
@@ -402,7 +410,7 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Gives an active segment that a backup shares a file of its own.
+    /// Replaces an active segment's file that is shared with a backup by a private copy.
     async fn part_from_backup(&self, active: &SegmentMeta) -> Result<(), StorageError> {
         self.copy_segment(active.base_offset, active.size).await?;
         self.shared.files.remove(self.segment_key(active));
@@ -425,12 +433,13 @@ impl<D: Disk> LogInner<D> {
 
     pub(crate) async fn segment_for_writing(&self, base_offset: Offset) -> Result<Rc<D::File>, StorageError> {
         let shared = &self.shared;
-        // The active segment is never one that compaction has made.
+        // The active segment always has revision 0.
         let key = (self.index, base_offset, 0);
         Ok(shared.files.open(&shared.disk, key, || self.segment_file(base_offset, "log")).await?)
     }
 
-    /// Writes the active segment's index and trims its file, so that the next start finds all as after a roll. At clean shutdown.
+    /// Writes the active segment's index and trims its file at a clean shutdown, so that recovery finds it in
+    /// the same state as after a roll.
     pub(crate) async fn settle(&self) -> Result<(), StorageError> {
         let _writing = self.writing().await;
         let (active, index, surplus_bytes) = {

@@ -1,4 +1,5 @@
-//! Writing large batches: each once, straight to its segment. How that goes together with the journal is told in [`store::large_batches`](crate::store::large_batches).
+//! The journal bypass, which writes large batches only once, directly to their segment.
+//! [`store::large_batches`](crate::store::large_batches) describes the interaction with the journal.
 
 use crate::{
     disk::{BLOCK, Disk, block_align},
@@ -20,12 +21,13 @@ use crate::{
     types::Offset,
 };
 
-/// A log is prepared for direct writes when it has so many times the least size of one to be flushed: that must be worth a sync.
+/// A log is prepared for direct writes once its unflushed data reaches this multiple of the minimum write
+/// size, so that the sync is worthwhile.
 const PREPARE_FROM_BATCHES: u64 = 4;
 
-/// A large batch on its way, and what is known of its place.
+/// A large batch that the journal references and that awaits its segment write.
 pub(super) struct PlacedLargeBatch {
-    /// The commit that names it, and its place in memory.
+    /// The commit that references the batch, and the batch's location in the cache.
     pub added: AddedEntry,
     bypass: Bypass,
     end: Option<LargeBatchEnd>,
@@ -35,14 +37,14 @@ pub(super) struct PlacedLargeBatch {
 /// The outcome of one step of a log's writer.
 enum Progress {
     Written,
-    /// What precedes the next pending batch is in a commit that has yet to begin.
+    /// The data before the next pending batch is in a commit that has not started.
     AwaitsCommit,
     /// Nothing is pending, and the segment is ready for more.
     Finished,
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Whether a batch that is about to be appended should go straight to the segment.
+    /// Decides whether the next batch should bypass the journal.
     pub(super) fn choose_bypass(
         &self,
         state: &mut LogState,
@@ -52,7 +54,7 @@ impl<D: Disk> LogInner<D> {
         let shared = &self.shared;
         let is_busy =
             shared.is_bypassing_journal() && state.sample_backlog(size, shared.config.busy_log_bytes);
-        // Compaction exchanges segments while nobody writes to the log.
+        // Compacted logs are excluded, because segment swaps assume that there is no concurrent writer.
         if durability != Durability::Sync || state.config.cleanup_compact {
             return None;
         }
@@ -65,7 +67,8 @@ impl<D: Disk> LogInner<D> {
         (!has_holes || size as u64 > shared.journal.payload_bytes_max()).then_some(bypass)
     }
 
-    /// Gives a batch its place in the log's segment, if that is possible now. `patch` gives the copy its offsets.
+    /// Plans a direct write and adds a reference to the journal, or returns `None` if a bypass is not
+    /// possible now. `patch` sets the offsets in the copy.
     pub(super) fn place_large(
         &self,
         state: &LogState,
@@ -88,7 +91,8 @@ impl<D: Disk> LogInner<D> {
             Bypass::Grouped => (shared.large_batches.pack(&shared.disk, batch, patch), None),
         };
         if let Some(last) = state.tail.last().filter(|last| !last.has_own_buffer()) {
-            // Its bytes can be written only when its commit has begun to be, so that must not be the one that waits for this batch.
+            // The previous batch can be written to the segment only after its commit has started, so that
+            // commit must not be the one held for this batch.
             shared.journal.seal_through(CommitSeq(last.commit));
         }
         let summary = batch_summary(&buffer.batch());
@@ -100,7 +104,8 @@ impl<D: Disk> LogInner<D> {
         Ok(Some(PlacedLargeBatch { added: AddedEntry { commit, location }, bypass, end, buffer }))
     }
 
-    /// Whether a commit would have to wait for more than the batch's own write, and hold up all logs of the shard.
+    /// Whether a commit would have to wait for more than the batch's own write, and hold up all logs of the
+    /// shard.
     fn would_stall_commit(&self, state: &LogState, bypass: Bypass) -> bool {
         let journaled_bytes = state.unwritten_bytes.saturating_sub(state.backlog.bytes);
         !state.has_pending_large_batch()
@@ -108,7 +113,8 @@ impl<D: Disk> LogInner<D> {
                 || bypass == Bypass::Grouped && journaled_bytes > WRITE_BYTES as u64)
     }
 
-    /// Copies a large batch into a buffer that can be written to its planned place as it is. Also returns where the batch ends, if that is known.
+    /// Copies a large batch into a buffer that is aligned for its planned position. Also returns the batch's
+    /// end, if its last block is known.
     fn lay_out(
         &self,
         state: &LogState,
@@ -141,7 +147,7 @@ impl<D: Disk> LogInner<D> {
         (BypassedBatch::LaidOut(LargeBatchBuffer { data: buffer, lead, bytes: batch.len(), position }), end)
     }
 
-    /// A large batch was appended to the log: keeps its bytes for readers, and has it written.
+    /// Caches an appended large batch for readers, and queues its write.
     pub(super) fn begin_large(&self, state: &mut LogState, tail: &TailBatch, placed: PlacedLargeBatch) {
         state.large_batch_appended(tail, placed.bypass, placed.end);
         self.shared.cache.borrow_mut().put_large_batch(tail.commit, placed.buffer);
@@ -149,7 +155,8 @@ impl<D: Disk> LogInner<D> {
         self.queue_large_writes(state);
     }
 
-    /// A batch had to go into the journal after all: has the log prepared for the next one, if enough has gathered.
+    /// After a batch has fallen back to the journal, prepares the segment for the next one if enough data has
+    /// accumulated.
     pub(super) fn prepare_for_large(&self, state: &mut LogState, bypass: Bypass) {
         let write_bytes = match bypass {
             Bypass::Large => self.shared.config.large_batch_bytes as u64,
@@ -160,7 +167,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// A batch that no journal file can hold cannot go to the segment at present: has the segment made ready for it.
+    /// Rejects a batch that is too large for the journal and cannot be written directly yet, and prepares the
+    /// segment for the retry.
     pub(super) fn make_ready(&self, state: &mut LogState, next: NextBatch) -> AppendError {
         let size = next.size as usize;
 
@@ -175,8 +183,9 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Writes to the segment, durably, until no large batch is waited for, and lets their commits go. Beforehand, what the log has in memory now: then the next
-    /// large batch finds the segment ready for it.
+    /// Writes durably to the segment until no large batch is pending, and releases the holds on their
+    /// commits. Also writes the batches that are currently only in memory, so that the segment is ready for
+    /// the next large batch.
     pub(crate) async fn write_large_batches(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let prepare_to = self.state.borrow().log_end;
@@ -208,7 +217,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// One write or roll. Others get the log in between: under constant load, the flusher and retention would otherwise wait for ever.
+    /// Performs one write or roll. The write lock is released between steps, because constant load would
+    /// otherwise starve the flusher and retention.
     async fn write_next(&self, prepare_to: Offset) -> Result<Progress, StorageError> {
         let _writing = self.writing_after_others().await;
         let _permit = self.shared.large_batches.writers.enter(1).await;
@@ -245,7 +255,8 @@ impl<D: Disk> LogInner<D> {
         self.reserve_ahead().await.map(|()| Progress::Written)
     }
 
-    /// A write has found no space: waits until it may be tried again. Says no if nobody waits for it, or if the store has failed.
+    /// Waits until a write that ran out of space can be retried. Returns false if no commit depends on it, or
+    /// if the store has failed.
     async fn waits_for_space(&self, error: StorageError) -> Result<bool, StorageError> {
         let shared = &self.shared;
         {
@@ -265,7 +276,7 @@ impl<D: Disk> LogInner<D> {
         if closing.get() { Err(error) } else { Ok(failed.borrow().is_none()) }
     }
 
-    /// Whether the oldest batch that the segments lack is in memory for writing.
+    /// Whether the oldest unwritten batch is available in the cache.
     fn has_step(&self) -> bool {
         let state = self.state.borrow();
         let first = state.tail.from(state.written_end).next();

@@ -1,4 +1,4 @@
-//! What anybody may ask of a disk, done by the simulated one.
+//! The `Disk` implementation of the simulated disk.
 
 use super::{Inode, NameChange, SimDisk, SimFile, SimOp, State};
 use crate::{
@@ -193,7 +193,8 @@ impl Disk for SimDisk {
     async fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
         self.meta(DiskOperation::Sync("sync directory"), dir, |state| {
             if !state.lying_sync {
-                // The file system's journal is one: a commit takes all earlier changes of names along.
+                // The file system has a single journal, so a commit also persists all earlier namespace
+                // changes.
                 for change in std::mem::take(&mut state.unsynced_names) {
                     State::apply_name(&mut state.durable_names, &change);
                 }
@@ -223,7 +224,7 @@ impl Disk for SimDisk {
         let state = &mut *self.state.borrow_mut();
         state.alive().map_err(fail)?;
         if !state.lying_sync {
-            // A sync of a directory meanwhile has taken names along.
+            // A concurrent directory sync may have persisted some of the changes already.
             let names = names.min(state.unsynced_names.len());
             for change in state.unsynced_names.drain(..names).collect::<Vec<_>>() {
                 State::apply_name(&mut state.durable_names, &change);
@@ -248,7 +249,8 @@ impl Disk for SimDisk {
     }
 }
 
-/// Renames a directory with all that is in it; durable at once, as all of the simulation's directories are.
+/// Renames a directory and its contents. Like all simulated directory operations, this is durable
+/// immediately.
 fn rename_dir(state: &mut State, from: &Path, to: &Path) -> io::Result<()> {
     if state.is_full && to.as_os_str().len() > from.as_os_str().len() {
         return Err(io::Error::from_raw_os_error(libc::ENOSPC));

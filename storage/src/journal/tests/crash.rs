@@ -1,4 +1,4 @@
-//! Crashes at every operation, again and again.
+//! Tests that crash the journal at every disk operation.
 
 use super::harness::*;
 use crate::disk::sim::{SimDisk, SimOp, Survival};
@@ -18,7 +18,7 @@ fn load(seed: u64, written_of_ten: u64) -> Load {
     Load { seed, rounds: 25, largest: 6000, written_of_ten, shuts_down: seed.is_multiple_of(2) }
 }
 
-/// Crashes at the given operation, then lives and crashes some more.
+/// Crashes at the given operation, then runs several more cycles of restart and crash.
 fn crash_and_go_on(
     crash_at: u64,
     survival: Survival,
@@ -31,17 +31,17 @@ fn crash_and_go_on(
     prepare(&disk);
     disk.crash_at(crash_at);
     for life in 0..4 {
-        // An error is a disk that has stopped while the journal was opened: nothing was promised.
+        // Errors are expected once the disk has stopped, for example while the journal was being opened.
         match live(&disk, &model, load(crash_at + life, written_of_ten)) {
-            Err(promise) if !disk.has_stopped() => return Err(format!("life {life}: {promise}")),
-            Ok(Err(error)) if !disk.has_stopped() => return Err(format!("life {life}: {error}")),
+            Err(promise) if !disk.has_stopped() => return Err(format!("run{life}: {promise}")),
+            Ok(Err(error)) if !disk.has_stopped() => return Err(format!("run{life}: {error}")),
             _ => {}
         }
         disk = disk.crash(survival, random.next());
         model.borrow_mut().failed = None;
-        // Reading does not depend on being the first to open it.
+        // A scan must work without a prior `Journal::open`.
         if !disk.files().is_empty() {
-            verify(&disk, &model).map_err(|promise| format!("after life {life}: {promise}"))?;
+            verify(&disk, &model).map_err(|promise| format!("after run {life}: {promise}"))?;
         }
         prepare(&disk);
         if life < 2 {
@@ -54,7 +54,7 @@ fn crash_and_go_on(
 fn operations_of_a_whole_life(written_of_ten: u64) -> u64 {
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let disk = SimDisk::new(1);
-    live(&disk, &model, load(1, written_of_ten)).expect("promises kept").expect("a healthy disk");
+    live(&disk, &model, load(1, written_of_ten)).expect("invariants hold").expect("a healthy disk");
     disk.operations()
 }
 
@@ -91,7 +91,7 @@ fn these_tests_notice_a_disk_that_lies_about_syncs() {
             crash_and_go_on(*crash_at, Survival::Nothing, 0, SimDisk::lie_about_syncs).is_err()
         })
         .count();
-    assert!(noticed > 50, "{noticed} of 70 lies were noticed");
+    assert!(noticed > 50, "{noticed} of 70 runs detected the ignored syncs");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_disk_error_in_any_operation_is_final_and_takes_nothing_that_was_acknowledge
             let outcome = live(&disk, &model, load(successes, 3));
             let has_failed = model.borrow().failed.is_some();
             if let Ok(outcome) = &outcome {
-                assert!(!has_failed || outcome.is_err(), "{op:?} {successes}: a waiter was not told");
+                assert!(!has_failed || outcome.is_err(), "{op:?} {successes}: a waiter was not notified");
             }
             if matches!(outcome, Ok(Ok(()))) {
                 break;

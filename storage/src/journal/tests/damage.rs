@@ -1,4 +1,4 @@
-//! Bits that flip on the disk.
+//! Tests of recovery from corrupt journal files.
 
 use super::harness::{self, *};
 use crate::{
@@ -12,12 +12,13 @@ use std::{
     rc::Rc,
 };
 
-/// Files with room for exactly seven commits of [`journal_of`].
+/// Each file holds exactly seven commits of [`journal_with_commits`].
 fn config() -> JournalConfig {
     JournalConfig { file_bytes: 60 << 10, initial_files: 3, ..harness::config() }
 }
 
-/// A journal of `commits` commits with two entries each: one of partition 0 and one of partition 1, 2 or 3 in turn.
+/// Writes `commits` commits with two entries each: one for partition 0, and one for partition 1, 2 or 3 in
+/// rotation.
 fn journal_of(commits: u64) -> (SimDisk, SharedModel) {
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let disk = SimDisk::new(11);
@@ -27,13 +28,13 @@ fn journal_of(commits: u64) -> (SimDisk, SharedModel) {
             for partition in [partition(0), partition(1 + i % 3)] {
                 let header = batch_of(partition, i as i64);
                 let appended =
-                    append(&journal, &shared, header, Durability::Sync, &[i as u8; 3000]).expect("room");
+                    append(&journal, &shared, header, Durability::Sync, &[i as u8; 3000]).expect("journal has space");
                 assert_eq!(appended.commit, CommitSeq(i + 1));
             }
             journal.durable(CommitSeq(i + 1)).await.expect("a healthy disk");
         }
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     (disk, model)
 }
 
@@ -45,7 +46,8 @@ fn scan(disk: &SimDisk) -> (Vec<Known>, Vec<Damage>, CommitSeq) {
     })
 }
 
-/// Where commit `n` of [`journal_of`] starts: two blocks each, seven to a file.
+/// The file and position of a commit of [`journal_with_commits`]. Each takes two blocks, and a file holds
+/// seven.
 fn place_of(commit: u64) -> (PathBuf, u64) {
     let per_file = 7;
     let path = dir().join(format!("{:020}.journal", 1 + (commit - 1) / per_file));
@@ -56,7 +58,7 @@ fn place_of(commit: u64) -> (PathBuf, u64) {
 fn a_damaged_payload_names_its_partition_and_leaves_the_others_their_entries() {
     let (disk, model) = journal_of(10);
     let (path, position) = place_of(4);
-    // In the second entry's payload, which is of partition 1.
+    // Corrupt the payload of the second entry, which belongs to partition 1.
     disk.corrupt(&path, position + 96 + 56 + 3000 + 56 + 100, 0x40);
     let (entries, damage, last) = scan(&disk);
     let expected = Damage {
@@ -153,7 +155,7 @@ fn a_damaged_file_is_set_aside_when_it_is_released_and_the_journal_goes_on() {
         journal.release(scan.last());
         let work = async {
             let header = batch_of(partition(0), 77);
-            let appended = journal.add_entry(&header, Durability::Sync, &[b"after"], |_| {}).expect("room");
+            let appended = journal.add_entry(&header, Durability::Sync, &[b"after"], |_| {}).expect("journal has space");
             journal.durable(appended.commit).await.expect("a healthy disk");
             journal.shutdown().await.expect("a healthy disk");
         };
@@ -161,7 +163,7 @@ fn a_damaged_file_is_set_aside_when_it_is_released_and_the_journal_goes_on() {
         ran.expect("a healthy disk");
     });
     let aside = path.with_extension("journal.damaged");
-    assert_eq!(disk.content(&aside).expect("set aside, not deleted"), damaged);
+    assert_eq!(disk.content(&aside).expect("quarantined, not deleted"), damaged);
     let (entries, damage, last) = scan(&disk);
     assert_eq!((entries.len(), damage.len(), last), (1, 0, CommitSeq(11)));
 }
@@ -176,11 +178,11 @@ fn another_journal_s_file_is_not_taken_for_ours() {
     let shared = model.clone();
     with_journal(&stranger, strange, &model, move |journal, _| async move {
         let appended =
-            append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"x").expect("room");
+            append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"x").expect("journal has space");
         journal.durable(appended.commit).await.expect("a healthy disk");
     })
-    .expect("promises kept");
-    // Its commit, bit by bit, in the place of ours.
+    .expect("invariants hold");
+    // Overwrite commit 2 with the other journal's commit.
     let (path, position) = place_of(2);
     let theirs = stranger.content(&place_of(1).0).expect("a file");
     let ours = disk.content(&path).expect("a file");
@@ -193,7 +195,7 @@ fn another_journal_s_file_is_not_taken_for_ours() {
     assert!(entries.iter().all(|entry| entry.payload != b"x"));
 }
 
-/// Gives every header in a journal file the version that it has in files of the first format.
+/// Rewrites every header in a journal file with format version 1.
 fn make_version_1(disk: &SimDisk, path: &Path) {
     let content = disk.content(path).expect("a journal file");
     for (at, checksum_at) in (0..content.len()).step_by(4096).filter_map(|at| match &content[at..at + 8] {
@@ -217,8 +219,8 @@ fn a_journal_of_the_first_format_version_is_read_and_continued() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let header = batch_of(partition(0), 10);
-        let appended = append(&journal, &shared, header, Durability::Sync, &[1; 3000]).expect("room");
+        let appended = append(&journal, &shared, header, Durability::Sync, &[1; 3000]).expect("journal has space");
         journal.durable(appended.commit).await.expect("a healthy disk");
     })
-    .expect("the old entries are there, and the journal goes on");
+    .expect("the old entries are recovered and appends continue");
 }

@@ -1,4 +1,4 @@
-//! A workload on a journal, and what must be true of the journal when it is opened again, whatever happened in between.
+//! A random journal workload, and a model that checks the journal's guarantees after each restart.
 
 pub use crate::wake::yield_now;
 use crate::{
@@ -48,7 +48,7 @@ pub fn batch_of(partition: TopicIdPartition, base_offset: i64) -> EntryHeader {
     }
 }
 
-/// An entry as the model knows it.
+/// An entry in the model.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Known {
     pub commit: CommitSeq,
@@ -56,14 +56,14 @@ pub struct Known {
     pub payload: Vec<u8>,
 }
 
-/// What was done to a journal over all its lives.
+/// The expected state of a journal across restarts.
 #[derive(Default)]
 pub struct Model {
     /// Everything appended, in order.
     pub appended: Vec<Known>,
-    /// All commits up to here have to survive.
+    /// All commits up to this one must survive a crash.
     pub guaranteed: CommitSeq,
-    /// All commits up to here need not be in the journal any more.
+    /// All commits up to this one may be absent from the journal.
     pub released: CommitSeq,
     /// Commits whose successor started before they were done.
     pub overlapped: usize,
@@ -95,13 +95,13 @@ impl Model {
         }
     }
 
-    /// Compares what a scan gave with what is known; afterwards the model knows what is left.
+    /// Compares a scan with the model, and drops the entries that were legitimately lost from the model.
     pub fn check(&mut self, scanned: &[Known], scan: &Scan<SimDisk>) -> Result<(), String> {
         if !scan.damage().is_empty() {
-            return Err(format!("a crash is taken for damage: {:?}", scan.damage()));
+            return Err(format!("a crash was reported as damage: {:?}", scan.damage()));
         }
         if scan.released() > self.released {
-            return Err(format!("released up to {}, asked for {}", scan.released(), self.released));
+            return Err(format!("released up to {}, requested {}", scan.released(), self.released));
         }
         if scan.last() < self.guaranteed {
             return Err(format!("ends at {}, acknowledged was {}", scan.last(), self.guaranteed));
@@ -119,7 +119,7 @@ impl Model {
                 scan.last()
             ));
         }
-        // What was read has been synced by opening.
+        // Opening the journal syncs all scanned commits.
         self.guaranteed = scan.last();
         Ok(())
     }
@@ -138,7 +138,7 @@ pub async fn read_all<D: Disk>(scan: &mut Scan<D>) -> Result<Vec<Known>, Storage
     Ok(all)
 }
 
-/// Runs `work` beside the journal's own loops.
+/// Opens and checks the journal, then runs `work` concurrently with its loops.
 pub fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
     disk: &SimDisk,
     config: JournalConfig,
@@ -160,7 +160,7 @@ pub fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
             .spawn_local(async move {
                 let _ = running.run().await;
             })
-            .expect("the pool lives");
+            .expect("the pool is running");
         Ok(work(journal, scanned).await)
     })
 }
@@ -182,7 +182,8 @@ impl Random {
     }
 }
 
-/// Appends one entry, writing its base offset through `patch` as the broker does (and the checksum that a batch has), and tells the model.
+/// Appends an entry and records it in the model. Sets the base offset through `patch`, as the broker does,
+/// and also the batch CRC.
 pub fn append(
     journal: &Journal<SimDisk>,
     model: &SharedModel,
@@ -206,7 +207,7 @@ pub fn append(
     Ok(appended)
 }
 
-/// As [`append`], but plays the flusher when the ring is full.
+/// Like [`append`], but releases the durable commits when the ring is full.
 pub async fn append_or_flush(
     journal: &Journal<SimDisk>,
     model: &SharedModel,
@@ -231,18 +232,17 @@ pub fn release(journal: &Journal<SimDisk>, model: &SharedModel, up_to: CommitSeq
     journal.release(up_to);
 }
 
-/// What a workload does.
 #[derive(Clone, Copy)]
 pub struct Load {
     pub seed: u64,
     pub rounds: u64,
     pub largest: u64,
-    /// Of ten appends, how many ask for a write only.
+    /// The number of appends out of ten that use `Durability::Write`.
     pub written_of_ten: u64,
     pub shuts_down: bool,
 }
 
-/// Appends, waits, releases and syncs as the dice fall, until the end or a failure.
+/// Appends, waits, releases and syncs at random, until the last round or a failure.
 pub async fn run_load(journal: Journal<SimDisk>, model: SharedModel, load: Load) -> Result<(), JournalError> {
     let mut random = Random(load.seed);
     let mut offset = 1000 * load.seed as i64 % 1_000_000;
@@ -281,7 +281,8 @@ pub async fn run_load(journal: Journal<SimDisk>, model: SharedModel, load: Load)
     Ok(())
 }
 
-/// One life of a journal under load, pipelined for half of the seeds. The outer error is a broken promise, the inner one is the end of the journal.
+/// Opens the journal and runs a workload, pipelined for half of the seeds. The outer error is a violated
+/// guarantee or a failure to open; the inner one is a journal failure.
 pub fn live(disk: &SimDisk, model: &SharedModel, load: Load) -> Result<Result<(), JournalError>, String> {
     let shared = model.clone();
     let pipelining = if load.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
@@ -290,7 +291,7 @@ pub fn live(disk: &SimDisk, model: &SharedModel, load: Load) -> Result<Result<()
     })
 }
 
-/// The only check, without a life after it.
+/// Checks the journal against the model without opening it for writing.
 pub fn verify(disk: &SimDisk, model: &SharedModel) -> Result<Vec<Known>, String> {
     LocalPool::new().run_until(async {
         let mut scan = Scan::open(disk.clone(), dir()).await.map_err(|error| error.to_string())?;

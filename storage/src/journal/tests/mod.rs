@@ -1,4 +1,4 @@
-//! The journal on the simulated disk.
+//! Tests of the journal on the simulated disk.
 
 mod crash;
 mod damage;

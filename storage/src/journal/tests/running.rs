@@ -1,4 +1,4 @@
-//! The journal at work: group commit, back-pressure, recycling, waiters.
+//! Tests of a running journal: group commit, backpressure, recycling and waiters.
 
 use super::harness::*;
 use crate::{
@@ -19,10 +19,10 @@ fn a_lone_small_entry_is_one_block_on_disk_and_in_memory() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let big = append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, &[7; 12_000])
-            .expect("room");
+            .expect("journal has space");
         journal.durable(big.commit).await.expect("a healthy disk");
         let small =
-            append(&journal, &shared, batch_of(partition(0), 1), Durability::Sync, &[8; 200]).expect("room");
+            append(&journal, &shared, batch_of(partition(0), 1), Durability::Sync, &[8; 200]).expect("journal has space");
         journal.durable(small.commit).await.expect("a healthy disk");
         let commit = shared.borrow().last_commit.clone().expect("a commit");
         assert_eq!((commit.seq, commit.bytes), (small.commit, 4096));
@@ -30,7 +30,7 @@ fn a_lone_small_entry_is_one_block_on_disk_and_in_memory() {
         assert_eq!(commit.buffer.slice(small.location.range()), payload);
         assert_eq!(commit.packed.as_ref().unwrap().slice(small.location.range().start..), payload);
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -39,21 +39,21 @@ fn appends_that_arrive_during_a_write_share_the_next_commit() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let one = |i| {
-            append(&journal, &shared, batch_of(partition(0), i), Durability::Sync, &[1; 100]).expect("room")
+            append(&journal, &shared, batch_of(partition(0), i), Durability::Sync, &[1; 100]).expect("journal has space")
         };
         let first = one(0).commit;
         while shared.borrow().last_commit.is_none() {
             yield_now().await;
         }
         let second = one(1).commit;
-        assert_eq!(second, first.next(), "the first one is on its way already");
+        assert_eq!(second, first.next(), "the first commit is already in flight");
         for i in 2..20 {
             assert_eq!(one(i).commit, second);
         }
         journal.durable(second).await.expect("a healthy disk");
         assert_eq!(shared.borrow().done, [first, second]);
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -63,13 +63,13 @@ fn an_entry_above_the_commit_size_gets_its_own_commit_and_one_above_the_file_siz
     with_journal(&disk, config(), &model, |journal, _| async move {
         let one = |len| append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, &vec![1; len]);
         let commits: Vec<_> =
-            [100, 40_000, 100].into_iter().map(|len| one(len).expect("room").commit).collect();
+            [100, 40_000, 100].into_iter().map(|len| one(len).expect("journal has space").commit).collect();
         assert_eq!(commits, [CommitSeq(1), CommitSeq(2), CommitSeq(3)]);
         assert!(matches!(one(64 << 10), Err(JournalError::TooLarge { .. })));
         journal.durable(CommitSeq(3)).await.expect("a healthy disk");
     })
-    .expect("promises kept");
-    assert_eq!(verify(&disk, &model).expect("promises kept").len(), 3);
+    .expect("invariants hold");
+    assert_eq!(verify(&disk, &model).expect("invariants hold").len(), 3);
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn a_full_ring_refuses_appends_until_something_is_released() {
         }
         journal.durable(journal.last_appended()).await.expect("a healthy disk");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     assert_eq!(journal_files(&disk).len(), 4);
-    verify(&disk, &model).expect("promises kept");
+    verify(&disk, &model).expect("invariants hold");
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn a_ring_that_is_released_in_time_goes_round_and_round_without_growing() {
             let header = batch_of(partition(i as u64 % 4), i);
             let appended =
                 append_or_flush(&journal, &shared, header, Durability::Sync, &[i as u8; 5000]).await;
-            let commit = appended.expect("room").commit;
+            let commit = appended.expect("journal has space").commit;
             journal.durable(commit).await.expect("a healthy disk");
             release(&journal, &shared, CommitSeq(commit.0.saturating_sub(2)));
             for _ in 0..40 {
@@ -124,11 +124,11 @@ fn a_ring_that_is_released_in_time_goes_round_and_round_without_growing() {
             }
         }
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     let files = journal_files(&disk);
     assert_eq!(files.len(), 2, "{files:?}");
     assert!(files.iter().all(|file| *file > dir().join("00000000000000000020.journal")), "{files:?}");
-    let left = verify(&disk, &model).expect("promises kept");
+    let left = verify(&disk, &model).expect("invariants hold");
     assert!(left.len() < 20);
 }
 
@@ -142,7 +142,7 @@ fn a_new_file_is_zeroed_only_while_appends_leave_time_for_it() {
         with_journal(&disk, config, &model, move |journal, _| async move {
             let commit = async |offset, bytes| {
                 let (header, payload) = (batch_of(partition(0), offset), vec![1; bytes as usize]);
-                let appended = append(&journal, &shared, header, Durability::Sync, &payload).expect("room");
+                let appended = append(&journal, &shared, header, Durability::Sync, &payload).expect("journal has space");
                 journal.durable(appended.commit).await.expect("a healthy disk");
             };
             commit(0, FILE_BYTES / 8 * 7).await;
@@ -155,7 +155,7 @@ fn a_new_file_is_zeroed_only_while_appends_leave_time_for_it() {
                 yield_now().await;
             }
         })
-        .expect("promises kept");
+        .expect("invariants hold");
         writes.get()
     };
     assert!(writes_for_third_file(FILE_BYTES / 16 * 9) > 30, "256 KiB each");
@@ -168,15 +168,15 @@ fn a_ring_does_not_grow_with_the_number_of_crashes() {
     for crash in 0..20 {
         let shared = model.clone();
         with_journal(&disk, config(), &model, move |journal, _| async move {
-            // As a recovery does when all is in segments.
+            // Recovery does the same once all data is in segments.
             release(&journal, &shared, journal.durable_end());
             for i in 0..3 {
                 let entry = batch_of(partition(0), 3 * crash + i);
                 let appended = append_or_flush(&journal, &shared, entry, Durability::Sync, &[1; 100]).await;
-                journal.durable(appended.expect("room").commit).await.expect("a healthy disk");
+                journal.durable(appended.expect("journal has space").commit).await.expect("a healthy disk");
             }
         })
-        .expect("promises kept");
+        .expect("invariants hold");
         disk = disk.crash(Survival::Nothing, 1);
         let files = journal_files(&disk);
         assert_eq!(files.len(), 2, "after crash {crash}: {files:?}");
@@ -189,7 +189,7 @@ fn thousands_of_waiters_are_woken_in_one_go_and_some_may_have_left() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let commit = append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"one")
-            .expect("room")
+            .expect("journal has space")
             .commit;
         let mut waiters: Vec<_> = (0..40_000).map(|_| journal.durable(commit)).collect();
         for waiter in waiters.iter_mut().step_by(2) {
@@ -199,7 +199,7 @@ fn thousands_of_waiters_are_woken_in_one_go_and_some_may_have_left() {
         assert!(join_all(waiters).await.iter().all(Result::is_ok));
         journal.durable(CommitSeq::NONE).await.expect("always true");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -208,17 +208,17 @@ fn waiters_learn_of_a_failure_and_later_appends_are_refused() {
     let (shared, failing) = (model.clone(), disk.clone());
     with_journal(&disk, config(), &model, |journal, _| async move {
         let one = || append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"one");
-        let first = one().expect("room").commit;
+        let first = one().expect("journal has space").commit;
         journal.durable(first).await.expect("a healthy disk");
         failing.fail_after(SimOp::Write, 0);
-        let second = one().expect("room").commit;
+        let second = one().expect("journal has space").commit;
         let waiters = join_all((0..100).map(|_| journal.durable(second))).await;
         assert!(waiters.iter().all(|outcome| matches!(outcome, Err(JournalError::Failed(_)))));
         assert!(matches!(one(), Err(JournalError::Failed(_))));
         assert!(shared.borrow().failed.is_some());
-        journal.durable(first).await.expect("what was confirmed stays confirmed");
+        journal.durable(first).await.expect("a confirmed commit stays confirmed");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn written_commits_are_confirmed_before_a_sync_and_lost_without_one() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let one = |durability| {
-            append(&journal, &shared, batch_of(partition(0), 0), durability, b"one").expect("room").commit
+            append(&journal, &shared, batch_of(partition(0), 0), durability, b"one").expect("journal has space").commit
         };
         journal.durable(one(Durability::Write)).await.expect("a healthy disk");
         assert_eq!((journal.durable_end(), journal.synced_end()), (CommitSeq(1), CommitSeq(0)));
@@ -235,12 +235,12 @@ fn written_commits_are_confirmed_before_a_sync_and_lost_without_one() {
         assert_eq!(journal.synced_end(), CommitSeq(1));
         journal.durable(one(Durability::Write)).await.expect("a healthy disk");
         journal.durable(one(Durability::Sync)).await.expect("a healthy disk");
-        assert_eq!(journal.synced_end(), CommitSeq(3), "a synced commit takes its predecessors along");
+        assert_eq!(journal.synced_end(), CommitSeq(3), "a synced commit also syncs its predecessors");
         journal.durable(one(Durability::Write)).await.expect("a healthy disk");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     let after = disk.crash(Survival::Nothing, 1);
-    assert_eq!(verify(&after, &model).expect("promises kept").len(), 3);
+    assert_eq!(verify(&after, &model).expect("invariants hold").len(), 3);
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn a_clean_shutdown_after_everything_was_released_leaves_nothing_to_read() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let commit = append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"one")
-            .expect("room")
+            .expect("journal has space")
             .commit;
         journal.durable(commit).await.expect("a healthy disk");
         release(&journal, &shared, commit);
@@ -257,8 +257,8 @@ fn a_clean_shutdown_after_everything_was_released_leaves_nothing_to_read() {
         let refused = append(&journal, &shared, batch_of(partition(0), 1), Durability::Sync, b"two");
         assert!(matches!(refused, Err(JournalError::Closed)));
     })
-    .expect("promises kept");
-    assert_eq!(verify(&disk, &model).expect("promises kept"), []);
+    .expect("invariants hold");
+    assert_eq!(verify(&disk, &model).expect("invariants hold"), []);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn a_ring_without_space_to_grow_stays_as_it_is_and_appends_go_on_after_a_release
         }
         journal.durable(journal.last_appended()).await.expect("a healthy disk");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -295,11 +295,11 @@ fn a_journal_can_be_read_without_being_opened_for_writing() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let commit = append(&journal, &shared, batch_of(partition(0), 0), Durability::Sync, b"one")
-            .expect("room")
+            .expect("journal has space")
             .commit;
         journal.durable(commit).await.expect("a healthy disk");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     let before = disk.operations();
     LocalPool::new().run_until(async {
         let mut scan = Scan::open(disk.clone(), dir()).await.expect("opens");
@@ -315,7 +315,7 @@ fn a_held_commit_is_written_when_every_reason_is_gone_and_later_appends_gather_b
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let one = |i| {
-            append(&journal, &shared, batch_of(partition(0), i), Durability::Sync, &[1; 100]).expect("room")
+            append(&journal, &shared, batch_of(partition(0), i), Durability::Sync, &[1; 100]).expect("journal has space")
         };
         let first = one(0).commit;
         journal.hold(first);
@@ -325,7 +325,7 @@ fn a_held_commit_is_written_when_every_reason_is_gone_and_later_appends_gather_b
         }
         assert_eq!(shared.borrow().last_commit.as_ref().map(|commit| commit.seq), None);
         let second = one(1).commit;
-        assert_eq!(second, first.next(), "the held one takes no more");
+        assert_eq!(second, first.next(), "the held commit is sealed");
         journal.let_go(first);
         for _ in 0..100 {
             yield_now().await;
@@ -335,7 +335,7 @@ fn a_held_commit_is_written_when_every_reason_is_gone_and_later_appends_gather_b
         journal.durable(second).await.expect("a healthy disk");
         assert_eq!(shared.borrow().done, [first, second]);
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 #[test]
@@ -351,17 +351,18 @@ fn a_sync_of_a_recycled_file_that_finds_no_space_ends_the_journal() {
             }
         }
         rest().await;
-        // Commits are written through.
+        // Commits use O_DSYNC, so the next sync is that of a recycled file.
         failing.fill_up_after(SimOp::Sync, 0);
         release(&journal, &shared, journal.durable_end());
         rest().await;
         assert!(shared.borrow().failed.is_some());
         assert!(matches!(one(), Err(JournalError::Failed(_))));
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
-/// Appends until the ring is full, and waits until nothing moves; answers how many entries went in.
+/// Appends until the ring is full, then waits for the journal to become idle. Returns the number of entries
+/// added.
 async fn fill(journal: &Journal<SimDisk>, model: &SharedModel) -> usize {
     let mut count = 0;
     while let Ok(entry) = append(journal, model, batch_of(partition(0), 1), Durability::Sync, &[1; 10_000]) {
@@ -390,9 +391,9 @@ fn files_that_find_no_space_to_be_replaced_stay_in_the_ring_until_there_is_some(
     with_journal(&disk, config(), &model, |journal, _| async move {
         fill(&journal, &shared).await;
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     let (shared, small) = (model.clone(), disk.clone());
-    // Files of another size cannot be used again.
+    // Files of another size cannot be reused.
     let larger = JournalConfig { file_bytes: 128 << 10, max_files: 8, ..config() };
     with_journal(&disk, larger, &model, |journal, _| async move {
         small.fill_up();
@@ -406,16 +407,16 @@ fn files_that_find_no_space_to_be_replaced_stay_in_the_ring_until_there_is_some(
         let operations = small.operations();
         journal.retry_upkeep();
         rest().await;
-        assert!((1..20).contains(&(small.operations() - operations)), "one try, and no more");
+        assert!((1..20).contains(&(small.operations() - operations)), "exactly one retry");
         small.make_room();
         journal.retry_upkeep();
         rest().await;
         assert!(fill(&journal, &shared).await > 0);
         let sizes = journal_files(&small).into_iter().filter_map(|path| Some(small.content(&path)?.len()));
-        assert!(sizes.eq(std::iter::repeat_n(128 << 10, files(&journal))), "nothing is left of the old ones");
+        assert!(sizes.eq(std::iter::repeat_n(128 << 10, files(&journal))), "all old files were replaced");
     })
-    .expect("promises kept");
-    verify(&disk, &model).expect("promises kept");
+    .expect("invariants hold");
+    verify(&disk, &model).expect("invariants hold");
 }
 
 #[test]
@@ -440,18 +441,18 @@ fn a_file_that_finds_no_space_for_its_new_header_is_recycled_later() {
             assert!(fill(&journal, &shared).await > 0);
             assert!(files(&journal) >= before.0);
         })
-        .expect("promises kept");
+        .expect("invariants hold");
         let disk = disk.crash(Survival::AnySubset, 7);
         disk.make_room();
-        verify(&disk, &model).expect("promises kept");
+        verify(&disk, &model).expect("invariants hold");
         let shared = model.clone();
         with_journal(&disk, config(), &model, |journal, _| async move {
             release(&journal, &shared, journal.durable_end());
             rest().await;
             assert!(fill(&journal, &shared).await > 0);
         })
-        .expect("promises kept");
-        verify(&disk, &model).expect("promises kept");
+        .expect("invariants hold");
+        verify(&disk, &model).expect("invariants hold");
     }
 }
 
@@ -461,9 +462,9 @@ fn a_journal_opens_on_a_full_disk_with_the_files_that_it_has() {
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
         let entry = append(&journal, &shared, batch_of(partition(0), 1), Durability::Sync, b"one");
-        journal.durable(entry.expect("room").commit).await.expect("a healthy disk");
+        journal.durable(entry.expect("journal has space").commit).await.expect("a healthy disk");
     })
-    .expect("promises kept");
+    .expect("invariants hold");
     disk.fill_up();
     let (shared, small) = (model.clone(), disk.clone());
     let more = JournalConfig { initial_files: 3, ..config() };
@@ -475,7 +476,7 @@ fn a_journal_opens_on_a_full_disk_with_the_files_that_it_has() {
         rest().await;
         assert!(files(&journal) > 2 && fill(&journal, &shared).await > 0);
     })
-    .expect("promises kept");
+    .expect("invariants hold");
 }
 
 fn with_oversized_files() -> JournalConfig {
@@ -493,8 +494,8 @@ fn entries_in_oversized_files_are_recovered() {
             run_load(journal.clone(), shared, load).await.expect("a healthy disk");
             assert!(files(&journal) <= config().max_files);
         })
-        .expect("promises kept");
-        verify(&disk, &model).expect("promises kept");
+        .expect("invariants hold");
+        verify(&disk, &model).expect("invariants hold");
     }
 }
 
@@ -517,10 +518,10 @@ fn an_oversized_entry_holds_up_no_others() {
             &vec![1; 500_000],
         )
         .await;
-        journal.durable(added.expect("room").commit).await.expect("a healthy disk");
+        journal.durable(added.expect("journal has space").commit).await.expect("a healthy disk");
         assert!(journal.pressure().used_bytes < journal.pressure().capacity_bytes);
         assert!(matches!(one(1 << 20), Err(JournalError::TooLarge { .. })));
     })
-    .expect("promises kept");
-    verify(&disk, &model).expect("promises kept");
+    .expect("invariants hold");
+    verify(&disk, &model).expect("invariants hold");
 }

@@ -1,4 +1,5 @@
-//! Which log is to be cleaned, how far, and which segments become one. Pure (`LogCleanerManager`, `Cleaner`).
+//! The compaction policy: which log is due, its cleanable range, and which segments are merged. No I/O. See
+//! Kafka's `LogCleanerManager` and `Cleaner`.
 
 use std::ops::Range;
 
@@ -7,38 +8,38 @@ use crate::partition::index::OFFSET_ENTRY_BYTES;
 use crate::partition::segment::SegmentMeta;
 use crate::types::Offset;
 
-/// What is known of a log whose policy is to compact.
+/// The state of a compacted log that the policy depends on.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFacts<'a> {
     /// All segments, the active one last.
     pub segments: &'a [SegmentMeta],
-    /// Everything below is clean.
+    /// The log is clean below this offset.
     pub clean_end: Offset,
-    /// The log start offset.
     pub log_start: Offset,
-    /// Nothing at or above this is cleaned: it may be taken back, or belong to an open transaction.
+    /// Records at or above this offset are not cleaned: they may be truncated, or belong to an open
+    /// transaction.
     pub stable_end: Offset,
-    /// The clock. Milliseconds since the epoch.
+    /// The wall-clock time, in milliseconds since the epoch.
     pub now_ms: i64,
 }
 
-/// What could be cleaned of a log.
+/// The part of a log that can be cleaned.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cleanable {
-    /// Where the dirty section begins.
+    /// The start of the dirty section.
     pub first_dirty: Offset,
-    /// Where what may be cleaned ends: always the base of a segment.
+    /// The end of the cleanable range. Unless the range is empty, this is the base offset of a segment.
     pub first_uncleanable: Offset,
-    /// Size of the segments before the dirty section. Bytes.
+    /// The size of the segments before the dirty section.
     pub clean_bytes: u64,
-    /// Size of the dirty section's segments that may be cleaned. Bytes.
+    /// The size of the cleanable dirty segments.
     pub dirty_bytes: u64,
-    /// Something in it is older than `max.compaction.lag.ms`.
+    /// Whether a dirty record is older than `max.compaction.lag.ms`.
     pub is_overdue: bool,
 }
 
 impl Cleanable {
-    /// The dirty share of what may be cleaned, 0 to 1.
+    /// The dirty fraction of the cleanable bytes, from 0 to 1.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes + self.dirty_bytes {
             0 => 0.0,
@@ -52,13 +53,14 @@ impl Cleanable {
     }
 }
 
-/// Where the dirty section of a log begins: where the last pass ended, if that still lies within the log.
+/// The start of the dirty section: the end of the last pass if that is still within the log, or else the log
+/// start.
 pub fn first_dirty(facts: &LogFacts<'_>) -> Offset {
     let active = facts.segments.last().map_or(facts.log_start, |s| s.base_offset);
     if facts.clean_end > active { facts.log_start } else { facts.clean_end.max(facts.log_start) }
 }
 
-/// The closed segments, by number, that hold something of the dirty section.
+/// The indexes of the closed segments that overlap the dirty section.
 pub fn dirty_segments(facts: &LogFacts<'_>) -> Range<usize> {
     let closed = facts.segments.len().saturating_sub(1);
     let from = first_dirty(facts);
@@ -66,8 +68,8 @@ pub fn dirty_segments(facts: &LogFacts<'_>) -> Range<usize> {
     next.saturating_sub(1).min(closed)..closed
 }
 
-/// Looks at a log. With `min.compaction.lag.ms` the largest timestamps of the dirty segments have to be known, with `max.compaction.lag.ms`
-/// their first; one that is not known counts as young.
+/// Computes the cleanable range. `min.compaction.lag.ms` requires the largest timestamp of each dirty
+/// segment, and `max.compaction.lag.ms` the first. An unknown timestamp counts as recent.
 pub fn assess(facts: &LogFacts<'_>, config: &LogConfig) -> Cleanable {
     let first_dirty = first_dirty(facts);
     let dirty = dirty_segments(facts);
@@ -94,22 +96,22 @@ pub fn assess(facts: &LogFacts<'_>, config: &LogConfig) -> Cleanable {
     found
 }
 
-/// Whether the active segment has to be closed so that what it holds can be cleaned in time.
+/// Whether the active segment must be rolled to meet `max.compaction.lag.ms`.
 pub fn must_roll(active: &SegmentMeta, config: &LogConfig, now_ms: i64) -> bool {
     let overdue_before = now_ms.saturating_sub(config.max_compaction_lag_ms);
     active.size > 0 && active.first_timestamp.is_some_and(|t| t > 0 && t < overdue_before)
 }
 
-/// A segment that is being made from several.
+/// An output segment into which adjacent segments are being merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growing {
-    /// Its base offset.
     pub base_offset: Offset,
-    /// Its size so far. Bytes.
+    /// The size so far, in bytes.
     pub size: u64,
 }
 
-/// Whether all of a further segment, which ends at `end`, would fit in as well within the limits of one segment.
+/// Whether all of `next`, which ends at `end`, can be added to `group` without exceeding the limits of a
+/// segment.
 pub fn fits(growing: Growing, next: &SegmentMeta, end: Offset, config: &LogConfig) -> bool {
     let total = growing.size + next.size;
     let index_entries = config.segment_index_bytes / OFFSET_ENTRY_BYTES as u64;
@@ -124,7 +126,8 @@ mod tests {
 
     const NOW: i64 = 1_000_000;
 
-    /// Segments of these sizes, ten offsets each; the last one is active. Timestamps: segment n has 1000 n to 1000 n + 999.
+    /// Segments of these sizes, ten offsets each; the last one is active. Timestamps: segment n has 1000 n to
+    /// 1000 n + 999.
     fn segments(sizes: &[u64]) -> Vec<SegmentMeta> {
         let segment = |(i, size): (usize, &u64)| SegmentMeta {
             size: *size,
@@ -153,7 +156,7 @@ mod tests {
         assert_eq!((half.first_dirty, half.first_uncleanable), (Offset(20), Offset(30)));
         assert_eq!((half.clean_bytes, half.dirty_bytes, half.dirty_ratio()), (200, 200, 0.5));
         assert!(!half.is_due(&config));
-        assert!(assess(&facts(&s, 15), &config).is_due(&config), "a segment in part dirty counts as dirty");
+        assert!(assess(&facts(&s, 15), &config).is_due(&config), "a partly dirty segment counts as dirty");
         let zero = LogConfig { min_cleanable_dirty_ratio: 0.0, ..config };
         assert!(half.is_due(&zero));
         let clean = assess(&facts(&s, 30), &zero);
@@ -174,7 +177,7 @@ mod tests {
         let s = segments(&[100, 100, 100, 100]);
         let end = |config: &LogConfig, facts: LogFacts<'_>| assess(&facts, config).first_uncleanable.0;
         let config = LogConfig { min_compaction_lag_ms: NOW - 1999, ..LogConfig::default() };
-        assert_eq!(end(&config, facts(&s, 0)), 20, "1999 is as old as it has to be");
+        assert_eq!(end(&config, facts(&s, 0)), 20, "1999 is just old enough");
         let config = LogConfig { min_compaction_lag_ms: NOW - 1998, ..config };
         assert_eq!(end(&config, facts(&s, 0)), 10);
         let mut unknown = s.clone();

@@ -1,20 +1,25 @@
-//! What compaction does with the bytes of whole batches: notes their keys, or decides what of them stays. Pure.
+//! The per-batch work of compaction: building the offset map and filtering records. No I/O.
 //!
 //! Kafka's rules (`Cleaner.cleanInto`, `MemoryRecords.filterTo`, KIP-534):
-//! - a record goes when the map has a later one of its key, or when it has no key (it was written before the topic was compacted);
-//! - a record without value, a tombstone, stays at first. The pass that cleans it gives its batch a delete horizon, now plus
-//!   `delete.retention.ms`; a pass after that removes it. Records older than a tombstone lie in the same segment or in earlier ones, which are
-//!   replaced first, so a crash never lets a deleted key come back;
-//! - the batch with the last sequence number of a producer stays, emptied if need be: a log that is read from its start still tells where
-//!   each producer stopped. The last batch of the pass stays too, so that the cleaned section ends where it ended;
-//! - what is left of a batch keeps base offset, last offset, sequence numbers, producer, epoch, codec and the kind of its timestamps.
+//! - A record is removed if the map has a later offset for its key, or if it has no key (it was written
+//!   before compaction was enabled).
+//! - The first pass over a tombstone retains it, and sets its batch's delete horizon to now plus
+//!   `delete.retention.ms`. A pass after the horizon removes it. Older records of its key are in the same
+//!   segment or in earlier ones, which are replaced first, so a crash never resurrects a deleted key.
+//! - The batch with a producer's last sequence number is retained, even if empty, so that the producer state
+//!   can be rebuilt from the log. So is the last batch of the pass, which preserves the end offset of the
+//!   cleaned section.
+//! - A filtered batch keeps its base offset, last offset, sequence numbers, producer, epoch, codec and
+//!   timestamp type.
 //!
-//! Unlike with Kafka, no tombstone and no marker goes while a replica is out of sync: that one would keep the deleted key, or the open transaction, for ever.
+//! Unlike in Kafka, tombstones and markers are not removed while a replica is out of sync, because that
+//! replica would keep the deleted key or the open transaction forever.
 //!
-//! The first batch of a leader epoch leaves an empty batch too. A replica that copies the log learns from it where the epoch began.
-//! As leader, it would otherwise accept a follower's uncommitted records of the previous epoch within the gap.
+//! The first batch of a leader epoch is also retained as an empty batch, so that a replica that copies the
+//! log finds the start of the epoch. As leader, it would otherwise accept a follower's uncommitted records of
+//! the previous epoch within the gap.
 //!
-//! What transactions add to that is told in `outcomes`.
+//! The `transactions` module has the rules for transactional batches.
 
 use super::{
     offset_map::OffsetMap,
@@ -26,30 +31,27 @@ use bytes::Bytes;
 use protocol::records::{BatchBuilder, BatchError, BatchView, Record, RecordIter, decompress};
 use std::{ops::ControlFlow, sync::Arc};
 
-/// Most bytes that the records of one batch may take when they are decompressed.
+/// The limit on the decompressed size of one batch.
 const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
-/// What cannot be cleaned, and where it is.
+/// A batch that cannot be parsed or fails its checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadBatch {
-    /// Where the batch starts in the bytes that were looked at.
+    /// The byte position of the batch in the input.
     pub at: usize,
-    /// What is wrong with it.
     pub error: BatchError,
 }
 
-/// Counts of a pass.
+/// The statistics of a pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CleanStats {
-    /// Records looked at in the second half.
+    /// Records examined in the second phase.
     pub records_read: u64,
-    /// Those of them that stay.
     pub records_kept: u64,
-    /// Tombstones removed.
     pub tombstones_removed: u64,
     /// Records without a key removed.
     pub keyless_removed: u64,
-    /// Bytes of batches read in both halves.
+    /// Bytes of batches read in both phases.
     pub bytes_read: u64,
     /// Bytes of batches written.
     pub bytes_written: u64,
@@ -66,7 +68,8 @@ impl std::ops::AddAssign for CleanStats {
     }
 }
 
-/// Notes the keys of whole batches, from offset `from` on, in the map. `Some`: the map is full, and knows nothing from this offset on.
+/// Adds the keys at or above offset `from` to the map. If the map fills up, returns the first offset that was
+/// not added.
 ///
 /// # Errors
 /// [`BadBatch`]: the bytes are damaged.
@@ -99,13 +102,13 @@ pub fn note_keys(
     Ok(full_at)
 }
 
-/// Whole batches of a segment, and where they stand in it.
+/// A file position in a segment, and the whole batches that start there.
 pub type ReadPiece = (u64, Bytes);
 
-/// [`note_keys`] of some pieces.
+/// Applies [`map_keys`] to several pieces.
 ///
 /// # Errors
-/// The piece that is damaged, and where in it.
+/// The position of the damaged piece, and the bad batch within it.
 pub fn note_all(
     map: &mut OffsetMap,
     outcomes: &Outcomes,
@@ -120,10 +123,10 @@ pub fn note_all(
     Ok(None)
 }
 
-/// [`filter`] of some pieces.
+/// Applies [`filter`] to several pieces.
 ///
 /// # Errors
-/// The piece that is damaged, and where in it.
+/// The position of the damaged piece, and the bad batch within it.
 pub fn filter_all(
     rules: &FilterRules,
     progress: &mut Progress,
@@ -139,53 +142,52 @@ pub fn filter_all(
 /// The rules of one pass.
 #[derive(Debug)]
 pub struct FilterRules {
-    /// The latest offset of each key, of what lies below `map_end`.
+    /// The latest offset of each key below `map_end`.
     pub map: OffsetMap,
-    /// Where the knowledge of the map ends: records from here on stay.
+    /// The end of the mapped range. Records from this offset on are retained.
     pub map_end: Offset,
-    /// The clock. Milliseconds since the epoch.
+    /// The wall-clock time, in milliseconds since the epoch.
     pub now_ms: i64,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
     /// Whether all replicas are in sync.
     pub is_fully_replicated: bool,
-    /// Where each active producer stopped, by producer id.
+    /// The last offsets of each active producer, by producer id.
     pub last_of_producer: AHashMap<i64, LastOfProducer>,
-    /// Which transactions were aborted.
+    /// The aborted transactions in the cleaned range.
     pub outcomes: Arc<Outcomes>,
 }
 
 impl FilterRules {
-    /// Whether the batch's tombstones, or its marker, may go.
+    /// Whether the batch's tombstones or marker may be removed.
     fn is_behind_horizon(&self, batch: &BatchView<'_>) -> bool {
         self.is_fully_replicated
             && batch.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms)
     }
 }
 
-/// What of a producer has to stay, so that a log that is read from its start tells where it stopped.
+/// The offsets of a producer whose batches are retained, so that its state can be rebuilt from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastOfProducer {
-    /// Offset of the last record that has a sequence number, if one is remembered.
+    /// The offset of the last record that has a sequence number, if known.
     pub in_sequence: Option<i64>,
-    /// Offset of its last record, or of the marker behind it.
+    /// The offset of the producer's last record or marker.
     pub of_all: i64,
 }
 
-/// What stays of some batches.
+/// The batches that remain after filtering.
 #[derive(Debug, Default)]
 pub struct Filtered {
-    /// The batches, one behind the other.
+    /// The concatenated batches.
     pub bytes: Vec<u8>,
-    /// Where they are; positions count from the start of `bytes`.
+    /// Their index data, with positions relative to the start of `bytes`.
     pub batches: Vec<IndexedBatch>,
-    /// Whether `bytes` is what was given.
+    /// Whether `bytes` equals the input.
     pub is_unchanged: bool,
-    /// Counts.
     pub stats: CleanStats,
 }
 
-/// Filters whole batches. `progress` is what the pass has come upon so far.
+/// Filters whole batches. `state` carries over between the calls of a pass.
 ///
 /// # Errors
 /// [`BadBatch`]: the bytes are damaged.
@@ -217,13 +219,13 @@ pub fn filter(rules: &FilterRules, progress: &mut Progress, bytes: &Bytes) -> Re
 
 impl Filtered {
     fn push(&mut self, batch: &[u8]) {
-        let view = BatchView::parse(batch).expect("it was parsed, or built, just now");
+        let view = BatchView::parse(batch).expect("the batch was just parsed or built");
         self.batches.push(IndexedBatch::of(self.bytes.len() as u64, &view));
         self.bytes.extend_from_slice(batch);
     }
 }
 
-/// What becomes of a batch.
+/// The filter's decision for a batch.
 enum Fate {
     Keep,
     Replace(Bytes),
@@ -288,12 +290,13 @@ fn filter_batch(
     Ok(Fate::Replace(builder.build()?))
 }
 
-/// What is left of a batch without records.
+/// Replaces the batch with one that has the same header and no records.
 fn emptied(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
     Ok(Fate::Replace(BatchBuilder::replacing(batch, None)?.build()?))
 }
 
-/// An empty batch with the offsets and the leader epoch of `batch`. It has no producer, so it opens no transaction.
+/// An empty batch with the offsets and the leader epoch of `batch`. It has no producer, so it opens no
+/// transaction.
 fn epoch_placeholder(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
     if batch.is_placeholder() {
         return Ok(Fate::Keep);
@@ -301,7 +304,8 @@ fn epoch_placeholder(batch: &BatchView<'_>) -> Result<Fate, BatchError> {
     Ok(Fate::Replace(BatchBuilder::placeholder_for(batch).build()?))
 }
 
-/// What becomes of a marker whose transaction has no batches any more. The last one of a producer tells its epoch, and the last batch of the pass where that ended.
+/// Filters a marker whose transaction has no batches left. A producer's last marker is retained for its
+/// epoch, and the last batch of the pass for its end offset.
 fn filter_marker(
     rules: &FilterRules,
     batch: &BatchView<'_>,
@@ -354,7 +358,8 @@ fn stays_empty(rules: &FilterRules, batch: &BatchView<'_>) -> bool {
     is_last_of_producer || batch.next_offset() == rules.map_end.0
 }
 
-/// Visits batches whose CRC is right: what is copied gets a new one, which must not hide damage.
+/// Visits each batch after verifying its CRC. Rewritten batches get a new CRC, which must not hide
+/// corruption.
 fn each_batch(
     bytes: &[u8],
     mut visit: impl FnMut(&BatchView<'_>) -> Result<ControlFlow<()>, BatchError>,

@@ -1,13 +1,13 @@
-//! What a pass needs of the program around it: somewhere to compute, and leave to read and write.
+//! The cleaner's settings, and its host trait for background CPU work and I/O throttling.
 
 use crate::types::TopicIdPartition;
 
 /// Settings of the cleaner of one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanerConfig {
-    /// Most memory for the map of keys (a shard's part of `log.cleaner.dedupe.buffer.size`). Bytes.
+    /// The memory limit of the offset map: the shard's share of `log.cleaner.dedupe.buffer.size`.
     pub dedupe_buffer_bytes: usize,
-    /// How much is read, and written, at once (`log.cleaner.io.buffer.size`); a larger batch goes as a whole. Bytes.
+    /// The size of each read and write (`log.cleaner.io.buffer.size`). A larger batch is read whole.
     pub io_buffer_bytes: usize,
 }
 
@@ -17,10 +17,11 @@ impl Default for CleanerConfig {
     }
 }
 
-/// The cleaner's surroundings. The broker computes on threads of idle priority and keeps to a rate; tests compute on the spot.
+/// The services that the cleaner needs from its shard. The broker uses idle-priority threads and a rate
+/// limit; tests run the work inline.
 #[allow(async_fn_in_trait, reason = "hosts belong to one executor; no caller wants a Send bound")]
 pub trait CleanerHost {
-    /// Runs `work`, which may compute for some milliseconds, where it delays nobody.
+    /// Runs `work`, which may take several milliseconds, without blocking the shard.
     async fn compute<R, F>(&self, work: F) -> R
     where
         R: Send + 'static,
@@ -32,6 +33,6 @@ pub trait CleanerHost {
     /// Whether all replicas of a partition are in sync.
     fn is_fully_replicated(&self, id: TopicIdPartition) -> bool;
 
-    /// Sixteen random bytes, new ones with every call.
+    /// Returns a new random key for the hash function of an offset map.
     fn secret(&self) -> [u8; 16];
 }

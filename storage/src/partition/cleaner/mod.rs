@@ -1,25 +1,27 @@
-//! Log compaction: of each key only the latest record stays (Kafka's `LogCleaner`, KIP-534 for tombstones).
+//! Log compaction, which retains only the latest record of each key (Kafka's `LogCleaner`, KIP-534 for
+//! tombstones).
 //!
-//! A pass over one log has two halves. The first reads the *dirty* section, which is what was appended since the last pass, and notes for every
-//! key the offset of its latest record in a map of bounded size. The second copies the log's closed segments from its start to the end of
-//! what the map knows, without the records that the map has a later one for; several small segments become one. Batches keep their offsets,
-//! sequence numbers and framing. What follows the pass is one number: everything below is clean, each key occurs there once.
+//! A pass over a log has two phases. The first reads the *dirty* section, which was appended since the last
+//! pass, and builds a bounded map from each key to its latest offset. The second copies the closed segments
+//! from the log start to the end of the mapped range, omitting superseded records and merging small segments.
+//! Batches keep their offsets, sequence numbers and framing. The pass then checkpoints one offset, below
+//! which the log is clean: each key occurs only once.
 //!
-//! Computing is done in pieces on threads that are not the shard's ([`CleanerHost`]); the shard only moves bytes. New segments are written beside the old
-//! ones and put in their place by a rename that either happens or does not, see `swap`.
+//! CPU work runs in pieces on background threads ([`CleanerHost`]); the shard only performs the I/O. New
+//! segments are written to temporary files and replace the old ones by an atomic rename; see `swap`.
 //!
-//! | module | owns |
+//! | module | subject |
 //! |---|---|
 //! | [`offset_map`] | [`OffsetMap`]: key → latest offset, in bounded memory |
-//! | [`filter`] | what becomes of a batch; both halves' work on bytes. Pure |
-//! | [`decide`] | which log is due, how far a pass may go, which segments become one. Pure |
-//! | [`outcomes`] | which batches of transactions count, and when markers go. Pure |
-//! | `host` | [`CleanerHost`]: where computing happens and how fast reading and writing may go |
-//! | `pieces` | whole batches of a segment, piece by piece |
-//! | `output` | writing a cleaned segment |
+//! | [`filter`] | the per-batch work of both phases. No I/O |
+//! | [`policy`] | which log is due, the cleanable range, and which segments are merged. No I/O |
+//! | [`transactions`] | aborted batches and the removal of markers. No I/O |
+//! | `host` | [`CleanerHost`]: background threads and I/O throttling |
+//! | `reader` | reading a segment in pieces of whole batches |
+//! | `writer` | writing a cleaned segment |
 //! | `pass` | one pass over one log |
 //! | `remote` | rewriting the chunks of a tiered log |
-//! | `swap` | how new segments take the place of old ones, also after a crash |
+//! | `swap` | crash-safe replacement of segments |
 
 pub mod decide;
 pub mod filter;

@@ -1,11 +1,11 @@
-//! The latest offset of each key of a log's dirty section, in bounded memory (Kafka's `SkimpyOffsetMap`). Pure.
+//! The latest offset of each key in a log's dirty section, in bounded memory (Kafka's `SkimpyOffsetMap`).
 //!
-//! The keys themselves are not kept: an entry is the key's 128-bit hash and an offset, 24 bytes, whatever the key's length. Two keys with the same
-//! hash would be taken for one, and compaction would delete the earlier one's last record. That does not happen: the hash is SipHash-1-3 with
-//! 128 bits of output under a key that is drawn anew for every pass and never leaves the process. To whoever chooses the record keys it is a
-//! random function, so nobody can search for two keys that agree (as one can for the MD5 that Kafka uses), and by chance it happens in a
-//! pass over n keys with a probability of about n² / 2^129: for a thousand million keys 2^-69, far below that of an error in memory that
-//! goes unnoticed. And a pair that agrees under one pass's key would not under the next one's.
+//! Keys are not stored: an entry is a 128-bit hash and an offset, 24 bytes in total. A hash collision would
+//! make compaction delete the last record of the earlier key. The hash is therefore SipHash-1-3 with 128-bit
+//! output, under a random key that is generated for each pass and never leaves the process. Producers cannot
+//! search for collisions, as they can for Kafka's MD5. The probability of an accidental collision among n
+//! keys is about n² / 2^129, or 2^-69 for a billion keys, far below that of an undetected memory error.
+//! Collisions are also independent between passes.
 
 use crate::types::Offset;
 use siphasher::sip128::SipHasher13;
@@ -16,7 +16,7 @@ pub const ENTRY_BYTES: usize = size_of::<Entry>();
 /// A hash in two halves, and an offset plus one; all zeros is an empty slot.
 type Entry = [u64; 3];
 
-/// Share of the slots that may be taken (Kafka's `log.cleaner.io.buffer.load.factor`).
+/// The maximum fraction of occupied slots (Kafka's `log.cleaner.io.buffer.load.factor`).
 const LOAD_FACTOR: f64 = 0.9;
 
 /// Key → latest offset.
@@ -34,17 +34,19 @@ impl std::fmt::Debug for OffsetMap {
 }
 
 impl OffsetMap {
-    /// A map for up to `keys` keys, or as many as fit into `max_bytes`. `secret` is the key of the hash: random, and a new one for every map.
+    /// Creates a map for up to `keys` keys, or as many as fit in `max_bytes`. `secret` is the hash key, which
+    /// must be random and unique to this map.
     pub fn new(keys: u64, max_bytes: usize, secret: &[u8; 16]) -> Self {
         let wanted = (keys as f64 / LOAD_FACTOR).ceil() as u64 + 1;
         let slots = (max_bytes / ENTRY_BYTES).min(usize::try_from(wanted).unwrap_or(usize::MAX)).max(2);
-        // One slot always stays empty, so that every search ends.
+        // One slot always stays empty, so that probing terminates.
         let max_len = ((slots as f64 * LOAD_FACTOR) as usize).clamp(1, slots - 1);
         // Zeroed memory from the system costs nothing before it is touched.
         Self { entries: vec![[0; 3]; slots], hasher: SipHasher13::new_with_key(secret), len: 0, max_len }
     }
 
-    /// Notes that `key` has a record at `offset`; offsets come in ascending order. False: the map is full and the key is new, nothing was noted.
+    /// Records the latest offset of `key`. Offsets must be ascending. Returns false, without a change, if the
+    /// key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         let (slot, hash) = self.find(key);
         let entry = &mut self.entries[slot];
@@ -59,18 +61,16 @@ impl OffsetMap {
         true
     }
 
-    /// The latest offset that was noted for `key`.
+    /// The latest recorded offset of `key`.
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
         let (slot, _) = self.find(key);
         self.entries[slot][2].checked_sub(1).map(|offset| Offset(offset as i64))
     }
 
-    /// Number of keys.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no key was noted.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -80,12 +80,12 @@ impl OffsetMap {
         self.max_len
     }
 
-    /// Memory of the slots. Bytes.
+    /// The memory used by the slots.
     pub fn heap_bytes(&self) -> usize {
         self.entries.len() * ENTRY_BYTES
     }
 
-    /// The slot of a key: where it is, or the empty one where it would go.
+    /// Returns the key's slot, or the empty slot where it would be inserted, and its hash.
     fn find(&self, key: &[u8]) -> (usize, [u64; 2]) {
         let hash = u128::from(self.hasher.hash(key));
         let halves = [(hash >> 64) as u64, hash as u64];

@@ -1,10 +1,11 @@
-//! Which batches of transactions count, and when a marker may go. Pure.
+//! Compaction rules for transactional batches and markers. No I/O.
 //!
-//! Compaction stays below the last stable offset, where each transaction has its outcome. Records of aborted ones go at once, and their keys displace nothing.
-//! Committed ones are records like any others.
+//! Compaction stays below the last stable offset, where every transaction is decided. Aborted records are
+//! removed immediately, and their keys supersede nothing. Committed records are treated like any others.
 //!
-//! A marker stays for as long as a pass comes upon a batch of its transaction: without it that would be open for ever. The first pass that finds none gives the
-//! marker a delete horizon, as tombstones get one, so that readers who are amid the transaction still hear of its end; a pass behind the horizon removes it
+//! A marker is retained as long as a pass finds a batch of its transaction, which would otherwise stay open
+//! forever. The first pass that finds none gives the marker a delete horizon, like a tombstone, so that
+//! consumers in the middle of the transaction still see its end. A pass after the horizon removes it
 //! (KIP-534, `CleanedTransactionMetadata`).
 
 use ahash::{AHashMap, AHashSet};
@@ -14,16 +15,16 @@ use crate::aborted::Aborted;
 use crate::planted::Planted;
 use crate::types::Offset;
 
-/// The aborted transactions of what is cleaned.
+/// The offset ranges of the aborted transactions in the section being cleaned.
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    /// By producer: first offset and marker of each, in order.
+    /// The first offset and marker offset of each transaction, in order, by producer id.
     aborted: AHashMap<i64, Vec<(Offset, Offset)>>,
     pub(super) planted: Planted,
 }
 
 impl Outcomes {
-    /// From the entries that the log has of them, in the order of the markers.
+    /// `entries` must be sorted by marker offset.
     pub(crate) fn new(entries: &[Aborted], planted: Planted) -> Self {
         let mut aborted = AHashMap::<_, Vec<_>>::new();
         for entry in entries {
@@ -32,7 +33,7 @@ impl Outcomes {
         Self { aborted, planted }
     }
 
-    /// Whether the records of a batch were taken back.
+    /// Whether the batch holds records of an aborted transaction.
     pub fn is_aborted(&self, batch: &BatchView<'_>) -> bool {
         if !batch.is_transactional() || batch.is_control() {
             return false;
@@ -44,14 +45,14 @@ impl Outcomes {
     }
 }
 
-/// What a pass has come upon on its way through the log.
+/// The state that a pass carries from one batch to the next.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Producers with a batch of a transaction behind their last marker.
+    /// The producers that have a transactional batch after their last marker.
     amid_transaction: AHashSet<i64>,
-    /// Markers of aborted transactions that still had batches. In order.
+    /// The marker offsets of aborted transactions that still had batches, in order.
     aborted_with_batches: Vec<Offset>,
-    /// Of the previous batch.
+    /// The leader epoch of the previous batch.
     leader_epoch: i32,
 }
 
@@ -62,7 +63,8 @@ impl Progress {
             && batch.base_offset() > 0
     }
 
-    /// Batches come in order. Of a marker it answers whether its transaction still had some.
+    /// Must be called for each batch, in order. For a marker, returns whether its transaction still had
+    /// batches.
     pub fn note(&mut self, batch: &BatchView<'_>) -> bool {
         let producer = batch.producer_id();
         if !batch.is_control() {
@@ -78,7 +80,8 @@ impl Progress {
         had_batches
     }
 
-    /// Markers of aborted transactions that still had batches, since this was last asked. In order.
+    /// Returns the marker offsets of the aborted transactions that still had batches, in order, since the
+    /// last call.
     pub fn take_aborted_with_batches(&mut self) -> Vec<Offset> {
         std::mem::take(&mut self.aborted_with_batches)
     }

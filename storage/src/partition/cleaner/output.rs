@@ -1,4 +1,5 @@
-//! Writing a cleaned segment beside the one that it is to replace, in large aligned pieces, with its index in memory.
+//! Writes a cleaned or repaired segment to a temporary file in large aligned writes, and builds its index in
+//! memory.
 
 use super::filter::Filtered;
 use crate::{
@@ -20,7 +21,7 @@ pub(crate) struct Output<D: Disk> {
     segment: SegmentMeta,
     index: SegmentIndex,
     index_interval_bytes: u64,
-    /// Bytes that are in the file: whole blocks.
+    /// The bytes written to the file, a multiple of the block size.
     written: u64,
     /// Bytes that are not in the file yet.
     pending: Vec<u8>,
@@ -28,7 +29,7 @@ pub(crate) struct Output<D: Disk> {
 }
 
 impl<D: Disk> Output<D> {
-    /// Begins a segment with this base offset in a new file; one that a crash has left there is overwritten.
+    /// Creates the file for a new segment, overwriting any that a crash left behind.
     pub async fn create(
         disk: &D,
         path: &Path,
@@ -50,17 +51,17 @@ impl<D: Disk> Output<D> {
         })
     }
 
-    /// Size of the segment so far. Bytes.
+    /// The size of the segment so far, in bytes.
     pub fn size(&self) -> u64 {
         self.segment.size
     }
 
-    /// Adds batches. `gate` bounds what is on its way to the disk.
+    /// Appends the filtered batches. `gate` limits the writes in flight.
     pub async fn add(&mut self, filtered: &Filtered, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&filtered.batches, &filtered.bytes, gate).await
     }
 
-    /// Adds one batch as it is.
+    /// Appends one batch unchanged.
     pub async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &DiskGates) -> DiskResult<()> {
         self.add_bytes(&[IndexedBatch::of(0, batch)], batch.bytes(), gate).await
     }
@@ -74,7 +75,7 @@ impl<D: Disk> Output<D> {
         for batch in batches {
             let placed = IndexedBatch { position: self.segment.size, ..*batch };
             self.index.note(self.segment.base_offset, placed, self.index_interval_bytes);
-            // The times of appends are those of the segments that it is made from.
+            // The caller copies the append times from the source segments.
             self.segment.note(batch.size, batch.max_timestamp, 0);
         }
         self.pending.extend_from_slice(bytes);
@@ -84,7 +85,7 @@ impl<D: Disk> Output<D> {
         Ok(())
     }
 
-    /// Writes the rest and makes the file durable; its name is not.
+    /// Writes the remaining bytes and syncs the file, but not its directory entry.
     pub async fn finish(mut self, gate: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
         if !self.pending.is_empty() {
             self.write(self.pending.len(), gate).await?;

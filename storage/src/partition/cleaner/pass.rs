@@ -1,4 +1,4 @@
-//! One pass over one log: which one, both halves, and what is remembered of it.
+//! One compaction pass over one log: eligibility, both phases and the final checkpoint.
 
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
@@ -33,38 +33,35 @@ use crate::store::flusher::checkpoint_logs;
 use crate::store::shared::{Shared, add};
 use crate::types::{Offset, TopicIdPartition};
 
-/// Pieces that are read before anybody computes on them, and that are computed before they are written: the disk and the processor work at the same
-/// time, and a thread of idle priority that had to wait for a processor finds more to do.
+/// The depth of the queues between reading, filtering and writing. They let I/O and CPU work overlap, and
+/// give an idle-priority thread more work each time it is scheduled.
 const PIECES_AHEAD: usize = 4;
 
-/// What a pass has done.
+/// The result of a pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanReport {
-    /// The partition.
     pub partition: TopicIdPartition,
-    /// The name of its topic.
     pub topic: Rc<str>,
-    /// Where the dirty section began.
+    /// The start of the dirty section before the pass.
     pub first_dirty: Offset,
-    /// Everything below is clean now.
+    /// The log is now clean below this offset.
     pub clean_end: Offset,
-    /// Whether the map of keys became full, so that the rest is left to another pass.
+    /// Whether the offset map filled up, which leaves the rest for another pass.
     pub is_map_full: bool,
     /// Keys in the map.
     pub keys: usize,
-    /// Memory of the map. Bytes.
+    /// The memory used by the offset map.
     pub map_bytes: usize,
-    /// Segments that were cleaned, and those that took their place.
+    /// The number of segments before and after cleaning.
     pub segments: (usize, usize),
-    /// Size of the segments that were cleaned, and of those that took their place. Bytes.
+    /// The size of those segments before and after cleaning.
     pub bytes: (u64, u64),
-    /// Counts.
     pub stats: CleanStats,
 }
 
 /// Why a pass ends early.
 enum Stop {
-    /// The log was deleted, retention has taken a segment away, or the store is being closed.
+    /// The log or one of its segments was deleted or changed, or the store is closing.
     Abandoned,
     /// The segment with this base offset has a batch that cannot be read.
     BadBatch(Offset, String),
@@ -76,14 +73,15 @@ enum Stop {
 impl<E: Into<StorageError>> From<E> for Stop {
     fn from(error: E) -> Self {
         match error.into() {
-            // Retention or the deletion of the topic was faster.
+            // Retention or topic deletion removed the file concurrently.
             StorageError::Disk(error) if error.is_not_found() => Self::Abandoned,
             error => Self::Storage(error),
         }
     }
 }
 
-/// Cleans one log, as far as that is possible; none if it has changed too much meanwhile. A log whose files are damaged or cannot be read is left alone from then on.
+/// Runs one pass over a log. Returns `None` if the pass was abandoned. A log with damaged or unreadable files
+/// is marked as uncleanable.
 pub(crate) async fn clean<D: Disk, H: CleanerHost>(
     store: &ShardStore<D>,
     log: &Rc<LogInner<D>>,
@@ -104,12 +102,12 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
     match pass.run().await {
         Ok(report) => Ok(Some(report)),
         Err(Stop::Abandoned) => Ok(None),
-        // It has come upon the place where the log was truncated, or upon a deleted segment. Real damage stops the next pass too.
+        // The pass ran into a truncation or a deleted segment. Real damage will also stop the next pass.
         Err(Stop::Uncleanable(_) | Stop::BadBatch(..)) if has_lost_files() => Ok(None),
         Err(Stop::Storage(error)) if has_lost_files() && is_of_this_log(&error) => Ok(None),
         Err(Stop::BadBatch(base_offset, why)) => {
             log.give_up(why);
-            // If it is damage, the repair lets compaction resume.
+            // If verification finds damage, the repair lets compaction resume.
             drop(
                 PartitionLog { inner: log.clone() }
                     .verify_segment(base_offset, async |bytes| host.pace(bytes).await)
@@ -129,7 +127,7 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
     }
 }
 
-/// Whether an error is about one log's files, so that other logs can be cleaned all the same.
+/// Whether an error concerns only one log's files, so that other logs can still be cleaned.
 pub(crate) fn is_of_this_log(error: &StorageError) -> bool {
     match error {
         StorageError::Corrupt { .. } => true,
@@ -139,12 +137,13 @@ pub(crate) fn is_of_this_log(error: &StorageError) -> bool {
 }
 
 impl LogState {
-    /// Not during a restore, nor while the log has a [`Cut`](crate::partition::Cut).
+    /// Whether a pass may start. False during a restore, and while the log has a
+    /// [`Cut`](crate::partition::Cut).
     pub(crate) fn may_begin_pass(&self) -> bool {
         self.is_compacted() && self.upload_limit().is_none() && !self.is_unverified()
     }
 
-    /// Whether compaction looks after this log.
+    /// Whether the local cleaner currently compacts this log.
     pub(crate) fn is_compacted(&self) -> bool {
         let is_local = self.config.tiering.is_none()
             || self.config.planted.has(crate::planted::PlantedBug::LocalCleanerOn);
@@ -165,21 +164,21 @@ impl LogState {
         }
     }
 
-    /// The share of the log that is dirty, as far as it can be said without reading; none for a log that is not compacted.
+    /// The dirty ratio according to the in-memory metadata, or `None` if the log is not compacted.
     pub(crate) fn dirty_ratio(&self, now_ms: i64) -> Option<f64> {
         self.is_compacted().then(|| assess(&self.facts(now_ms), &self.config).dirty_ratio())
     }
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Leaves the log alone until the next start: it cannot be cleaned, and must not keep others from it.
+    /// Excludes the log from compaction until the next restart, so that it does not block other logs.
     pub(crate) fn give_up(&self, why: String) {
         let partition = format!("{}-{}", self.topic, self.id.partition);
         tracing::error!(partition, why, "cannot compact the log; skipping it until the next start");
         self.state.borrow_mut().compaction_given_up(why.into());
     }
 
-    /// Whether compaction would have more to do, now, if what waits in the journal were in segments.
+    /// Whether flushing the journaled batches to segments would give compaction more work now.
     fn is_flush_due(&self, now_ms: i64) -> bool {
         let state = self.state.borrow();
         let Some(ahead) = state.segments_ahead(self.index.into()).filter(|_| state.is_compacted()) else {
@@ -191,7 +190,7 @@ impl<D: Disk> LogInner<D> {
         has_more && found.is_due(config) || ahead.last().is_some_and(|s| must_roll(s, config, now_ms))
     }
 
-    /// What could be cleaned. Closes the active segment if that has waited for too long.
+    /// Returns the cleanable range, after rolling the active segment if it exceeds `max.compaction.lag.ms`.
     pub(crate) async fn cleanable(&self, now_ms: i64) -> Result<Cleanable, ReadError> {
         self.learn_timestamps(now_ms).await?;
         if self.is_flush_due(now_ms) {
@@ -213,7 +212,7 @@ impl<D: Disk> LogInner<D> {
         Ok(assess(&state.facts(now_ms), &state.config))
     }
 
-    /// Finds out the timestamps of dirty segments that the lags need.
+    /// Loads the timestamps of dirty segments that the compaction lag settings require.
     async fn learn_timestamps(&self, now_ms: i64) -> Result<(), ReadError> {
         let config = self.state.borrow().config.clone();
         if config.min_compaction_lag_ms == 0 && config.max_compaction_lag_ms == i64::MAX {
@@ -240,10 +239,11 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Makes durable what recovery must know before closed segments may change: which segment is the active one.
+    /// Syncs the active segment and writes a checkpoint. Closed segments may change only after a checkpoint
+    /// identifies the active one for recovery.
     pub(crate) async fn settle_checkpoint(&self, store: &ShardStore<D>) -> Result<(), StorageError> {
         let active = self.state.borrow().segments.last().copied();
-        // A corrupt one takes no writes, and its file may be gone.
+        // A corrupt segment is never written to, and its file may be missing.
         if let Some(active) = active.filter(|active| !active.is_corrupt) {
             self.segment_for_writing(active.base_offset).await?.sync_data().await?;
         }
@@ -257,11 +257,11 @@ struct Pass<'a, D: Disk, H> {
     host: &'a H,
     config: &'a CleanerConfig,
     now_ms: i64,
-    /// How often the log had been truncated when the pass began.
+    /// The log's truncation count when the pass began.
     truncations: u64,
-    /// How many of its files had been recycled by then.
+    /// The log's count of recycled files when the pass began.
     recycled_files: u64,
-    /// Transactions that the second half has come upon.
+    /// The transactions and leader epoch seen so far in the second phase.
     progress: RefCell<Progress>,
 }
 
@@ -338,14 +338,15 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         &self.store.shared
     }
 
-    /// Whether the log was truncated meanwhile, after an unclean election: what the pass knows may be of records that are gone, not of those that came after them.
-    /// Or a file was recycled, after a change of `cleanup.policy`: the pass may have read another segment's bytes from it.
+    /// Whether the log was truncated or had a file recycled since the pass began. After a truncation (unclean
+    /// election), the offset map may describe records that were replaced. After recycling (a change of
+    /// `cleanup.policy`), the pass may have read another segment's bytes.
     fn is_outdated(&self) -> bool {
         let state = self.log.state.borrow();
         state.truncations != self.truncations || state.recycled_files != self.recycled_files
     }
 
-    /// Whether the pass still makes sense.
+    /// Fails if the pass must be abandoned.
     fn go_on(&self) -> Result<(), Stop> {
         let is_there = self.log.state.borrow().is_online()
             && !self.log.state.borrow().is_damaged()
@@ -372,7 +373,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         }
     }
 
-    /// The first half: what the dirty section's latest offsets are. Answers too where the map's knowledge ends.
+    /// Phase one: builds the offset map of the dirty section. Also returns the end of the mapped range.
     async fn note_dirty(
         &self,
         found: &Cleanable,
@@ -413,7 +414,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         Ok((map, found.first_uncleanable))
     }
 
-    /// The second half for the first of the segments, and for those behind it that fit into one with it. Answers how many that were.
+    /// Phase two for the first of `remaining` and the following segments that can be merged with it. Returns
+    /// the number of segments consumed.
     async fn clean_neighbours(
         &self,
         rest: &[SegmentMeta],
@@ -428,7 +430,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         self.shared()
             .check_space_for_copy(rest.iter().map(|s| s.size).sum::<u64>().min(config.segment_bytes))?;
         let mut output = {
-            // Deletion of the partition looks at the directory under this lock.
+            // Partition deletion accesses the directory under this lock.
             let _lock = self.shared().maintenance.lock().await;
             self.go_on()?;
             let (interval, piece) = (config.index_interval_bytes, self.config.io_buffer_bytes);
@@ -454,7 +456,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             if new.needs_modification_time() {
                 self.shared().disk.set_modified(&path, new.modified_ms).await?;
             }
-            // Those of which nothing was left are not told of any more, while their markers are still there.
+            // Aborted transactions without batches leave the index, even though their markers remain.
             let had_batches = self.progress.borrow_mut().take_aborted_with_batches();
             let aborted = aborted.iter().filter(|entry| had_batches.binary_search(&entry.marker).is_ok());
             let content = NewSegment {
@@ -475,7 +477,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         };
         let exchanged: Result<_, Stop> = exchanged.await;
         if !matches!(exchanged, Ok((_, Some(_)))) {
-            // It is of no use to anybody; what stays after a failure goes with the next start.
+            // The file is no longer needed. If removal fails, the next startup removes it.
             let _ = self.shared().disk.remove(&path).await;
         }
         let (taken, new_size) = exchanged?;
@@ -487,7 +489,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         Ok(taken)
     }
 
-    /// Copies what stays of a segment. Answers whether that is all of it.
+    /// Copies the retained records of a segment. Returns whether nothing changed.
     async fn copy(
         &self,
         segment: &SegmentMeta,
@@ -527,7 +529,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         Ok(is_unchanged)
     }
 
-    /// Adds what stays of a piece to the new segment.
+    /// Appends a filtered piece to the new segment.
     async fn write(
         &self,
         filtered: Filtered,
@@ -537,7 +539,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     ) -> Result<(), Stop> {
         *is_unchanged &= filtered.is_unchanged;
         if output.size() + filtered.bytes.len() as u64 > i32::MAX as u64 {
-            // Batches that were packed more tightly than we pack them; positions in the index have 31 bits.
+            // Recompression can enlarge batches, and index positions have only 31 bits.
             let what = "the compacted segment would exceed 2 GiB".to_owned();
             return Err(Stop::Uncleanable(what));
         }
@@ -548,7 +550,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         Ok(())
     }
 
-    /// Reads a segment to its end, or until nobody takes any more of it.
+    /// Reads a segment until its end, or until the receiver is dropped.
     async fn read_ahead(&self, segment: &SegmentMeta, mut to: mpsc::Sender<ReadPiece>) -> Result<(), Stop> {
         let mut pieces = self.pieces(segment).await?;
         loop {
@@ -567,7 +569,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         Ok(Pieces::new(file, segment.size, self.config.io_buffer_bytes))
     }
 
-    /// The piece's batches; none at the segment's end.
+    /// Returns the batches of a piece, or `None` at the end of the segment.
     fn whole(&self, segment: &SegmentMeta, piece: Piece) -> Result<Option<ReadPiece>, Stop> {
         match piece {
             Piece::Batches(position, bytes) => {

@@ -1,4 +1,4 @@
-//! A segment's batches in pieces of bounded size, each of whole batches.
+//! Reads a segment in pieces of bounded size, each consisting of whole batches.
 
 use crate::{
     disk::{Disk, DiskResult},
@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use protocol::records::{BatchError, BatchView};
 
-/// Reads a segment file from front to back.
+/// A sequential reader of a segment file.
 pub(crate) struct Pieces<D: Disk> {
     file: SegmentReader<D>,
     position: u64,
@@ -16,18 +16,17 @@ pub(crate) struct Pieces<D: Disk> {
     piece_bytes: usize,
 }
 
-/// What comes next.
+/// The result of one read.
 pub(crate) enum Piece {
-    /// Whole batches, and where they stand.
+    /// A file position and the whole batches that start there.
     Batches(u64, Bytes),
-    /// What stands at this position is not a batch.
+    /// The data at this position is not a valid batch.
     NotABatch(u64, BatchError),
-    /// The segment is at its end.
     End,
 }
 
 impl<D: Disk> Pieces<D> {
-    /// The first `end` bytes of `file`, about `piece_bytes` at once.
+    /// Reads the first `end` bytes of `file`, about `piece_bytes` at a time.
     pub fn new(file: SegmentReader<D>, end: u64, piece_bytes: usize) -> Self {
         Self { file, position: 0, end, piece_bytes: piece_bytes.max(4096) }
     }
@@ -60,7 +59,7 @@ impl<D: Disk> Pieces<D> {
     }
 }
 
-/// How many bytes the whole batches at the front take, and why what follows is none.
+/// Returns the length of the leading whole batches, and the parse error that follows them.
 fn whole_batches(bytes: &[u8]) -> (usize, BatchError) {
     let mut at = 0;
     loop {

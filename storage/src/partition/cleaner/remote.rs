@@ -1,7 +1,7 @@
 //! Compaction of chunks, by the rules of the [local cleaner](crate::partition::cleaner).
 //!
-//! A pass maps the keys of the dirty chunks, then rewrites all chunks up to there, oldest first. Replicas take producers and leader
-//! epochs from seeds, so no empty batches are left for them.
+//! A pass maps the keys of the dirty chunks, then rewrites all chunks up to there, oldest first. Replicas
+//! take producers and leader epochs from seeds, so no empty batches are left for them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::{LogConfig, Offset, TopicIdPartition};
 const REQUEST_BLOCKS: usize = 4;
 const REQUESTS_AT_ONCE: usize = 4;
 
-/// The first of all `chunks` that a pass would rewrite, if one is due.
+/// Returns the prefix of `chunks` that a pass would rewrite, if one is due.
 pub fn due_for_compaction<'a>(
     chunks: &'a [Extent],
     manifest: &Manifest,
@@ -35,21 +35,18 @@ pub fn due_for_compaction<'a>(
     let dirty = &dirty[..dirty.iter().take_while(is_old_enough).count()];
     let [clean_bytes, dirty_bytes] =
         [clean, dirty].map(|chunks| chunks.iter().map(|chunk| chunk.bytes as f64).sum::<f64>());
-    // Its oldest record has waited for the upload for up to the other half.
+    // The chunk's oldest record may have spent the other half of the lag waiting for the upload.
     let is_due = dirty.first()?.age_ms(now_ms) >= config.max_compaction_lag_ms / 2
         || dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes);
     is_due.then(|| &chunks[..clean.len() + dirty.len()])
 }
 
-/// What a pass over one partition works with.
+/// The context of a compaction pass over one tiered partition.
 pub struct Compactor<'a, H> {
-    /// Where it computes, and how fast it reads.
+    /// Runs the CPU work and throttles reads.
     pub host: &'a H,
-    /// Where it reads.
     pub downloads: &'a Downloads,
-    /// The partition.
     pub id: TopicIdPartition,
-    /// Its config.
     pub config: &'a LogConfig,
 }
 
@@ -57,7 +54,7 @@ pub struct Compactor<'a, H> {
 pub struct Rewrite {
     rules: FilterRules,
     progress: Progress,
-    /// Those that the current output still needs.
+    /// The aborted transactions that the current output chunk must still list.
     aborted: Vec<Aborted>,
 }
 
@@ -76,7 +73,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
         RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)
     }
 
-    /// Maps the keys at the `dirty` offsets, as far as they fit.
+    /// Maps the keys at the `dirty` offsets until the map is full.
     pub async fn map_keys(
         &self,
         chunks: &[Extent],
@@ -114,7 +111,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
         Ok(Rewrite { rules, progress: Progress::default(), aborted: Vec::new() })
     }
 
-    /// Passes the batches that stay of the next chunk to `write`.
+    /// Filters the next chunk and passes the retained batches to `write`.
     pub async fn rewrite<E: From<RemoteError>>(
         &self,
         mut state: Rewrite,
@@ -139,8 +136,8 @@ impl Rewrite {
         self.rules.map_end
     }
 
-    /// Begins the next chunk. Aborted batches can stay only in the last one. In a clone, the markers that an earlier footer names may
-    /// be those of its source.
+    /// Starts the next chunk. Aborted batches can remain only in the last one. In a clone, the markers listed
+    /// in an earlier footer may be those of its source.
     fn enter(&mut self, chunk_end: Offset, aborted: &[Aborted], config: &LogConfig) {
         let end = self.end();
         self.rules.outcomes = Arc::new(Outcomes::new(aborted, config.planted));
@@ -148,7 +145,8 @@ impl Rewrite {
             aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker >= end).collect();
     }
 
-    /// The last batch of the pass stays, so that consumers reach the end of the log. Some clients fail on an empty one.
+    /// The last batch of the pass is retained with its records, so that consumers reach the end of the log.
+    /// Some clients fail on an empty batch.
     fn filter(&mut self, block: &Bytes) -> Result<Bytes, BadBatch> {
         let (filtered, mut kept) = (filter(&self.rules, &mut self.progress, block)?, Vec::new());
         self.progress.take_aborted_with_batches();
@@ -165,7 +163,7 @@ impl Rewrite {
         Ok(kept.into())
     }
 
-    /// Completes a chunk of what was rewritten since the last call.
+    /// Completes a chunk with the batches rewritten since the last call.
     pub fn finish(&mut self, chunk: ChunkBuilder) -> (Extent, Bytes) {
         chunk.finish(std::mem::take(&mut self.aborted))
     }

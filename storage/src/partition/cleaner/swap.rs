@@ -1,16 +1,17 @@
-//! How a cleaned segment takes the place of the segments that it was made from, whatever happens meanwhile.
+//! Crash-safe replacement of segments with their cleaned or repaired version.
 //!
 //! 1. The new segment is written to `<base>.log.cleaned` and synced.
-//! 2. It is renamed to `<base>.<end>.swap`, where the numbers say which offsets it stands for, from the first up to but excluding the second. When this
-//!    name is durable the exchange has happened: whoever finds it completes the rest.
-//! 3. The segments with base offsets in that range are removed with their indexes, durably.
+//! 2. It is renamed to `<base>.<end>.swap`, where `base..end` are the offsets that it replaces. Once this
+//!    name is durable, the swap is committed, and recovery completes it if necessary.
+//! 3. The segments with base offsets in that range are removed durably, with their indexes.
 //! 4. The file is renamed to `<base>.log`.
 //!
-//! What the new segment has of aborted transactions is written to `<base>.txnindex.cleaned` before step 2, and gets its name between 3 and 4.
+//! The new transaction index is written to `<base>.txnindex.cleaned` before step 2, and renamed between steps
+//! 3 and 4.
 //!
-//! So after a crash there is either a `.cleaned` file, which is thrown away, and all old segments; or a `.swap` file, and some of the old ones,
-//! which go; or the new segment alone. A segment of which nothing is left does not get its name in step 4 but goes too, unless it is
-//! the log's first, whose name says where the log begins.
+//! A crash therefore leaves one of three states: all old segments and a `.cleaned` file, which is discarded;
+//! a `.swap` file and some old segments, which are removed; or only the new segment. An empty new segment is
+//! removed in step 4, unless it is the first of the log, whose name records the log's start.
 
 use std::{
     path::{Path, PathBuf},
@@ -36,9 +37,9 @@ const CLEANED_ABORTED_SUFFIX: &str = "txnindex.cleaned";
 
 /// A segment that was made by compaction or repair.
 pub(crate) struct NewSegment {
-    /// Its finished file.
+    /// The complete, synced temporary file.
     pub path: PathBuf,
-    /// What it changes about the log's damage, if repair has made it.
+    /// The effect on the log's damage, if this is a repair.
     pub repair: Option<RepairOutcome>,
     pub segment: SegmentMeta,
     pub index: SegmentIndex,
@@ -50,7 +51,7 @@ pub(crate) fn cleaned_name(base_offset: Offset) -> String {
     file_name(base_offset, CLEANED_SUFFIX)
 }
 
-/// Name of a segment that stands for the offsets from `base` up to `end`.
+/// The name of a swap file that replaces the offsets `base..end`.
 fn swap_name(base: Offset, end: Offset) -> String {
     file_name(base, &format!("{:020}.{SWAP_SUFFIX}", end.0))
 }
@@ -61,14 +62,14 @@ fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
     (suffix == SWAP_SUFFIX).then_some((base, end))
 }
 
-/// Whether a start may make this file part of the log, to complete a swap.
+/// Whether recovery may add this file to the log to complete a swap.
 pub(crate) fn is_of_swap(name: &str) -> bool {
     parse_swap_name(name).is_some()
         || parse_file_name(name).is_some_and(|(_, suffix)| suffix == CLEANED_ABORTED_SUFFIX)
 }
 
-/// Completes the exchanges that a crash has interrupted, and removes what was not finished; `names` are those of the directory's files. Before its
-/// segments are looked at. Answers whether there was anything to do.
+/// Completes interrupted swaps and removes unfinished files. `names` are the files in the directory. Must run
+/// before the segments are loaded. Returns whether anything changed.
 pub(crate) async fn recover<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -109,7 +110,7 @@ pub(crate) async fn recover<D: Disk>(
     Ok(has_changed)
 }
 
-/// Steps 3 and 4.
+/// Performs steps 3 and 4 of the swap.
 async fn complete<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -140,7 +141,8 @@ async fn complete<D: Disk>(
     Ok(())
 }
 
-/// Ends what [`LogInner::announce_swap`] has begun, whether or not the segments were replaced.
+/// Clears the state set by [`LogInner::prepare_swap`] when dropped, whether or not the segments were
+/// replaced.
 struct Announced<'a, D: Disk>(&'a LogInner<D>, &'a [SegmentMeta]);
 
 impl<D: Disk> Drop for Announced<'_, D> {
@@ -153,11 +155,13 @@ impl<D: Disk> Drop for Announced<'_, D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Puts the finished `.cleaned` file of `content`, which was made from `old`, in their place; they end at `end`, and the log had been truncated `truncations`
-    /// times before they were looked at. False: they are not there any more as they were, nothing has happened.
+    /// Replaces the segments `old`, which end at `end`, with `content`. `truncations` is the log's truncation
+    /// count from before they were read. Returns false, without any change, if the segments have changed
+    /// since.
     ///
     /// # Errors
-    /// A disk that fails when there is no way back is final: the log goes offline and the store fails. The next start completes the exchange.
+    /// A disk error after the swap is committed is fatal: the log goes offline and the store fails. The next
+    /// startup completes the swap.
     pub(crate) async fn replace_segments(
         self: &Rc<Self>,
         store: &ShardStore<D>,
@@ -174,7 +178,7 @@ impl<D: Disk> LogInner<D> {
             ..segment
         };
         let shared = &self.shared;
-        // A start that completes the exchange must not find their spans.
+        // If recovery completes the swap, it must not find spans of the old segments.
         self.drain(Place::new(old[0].base_offset, 0)..Place::new(end, 0)).await?;
         shared.retained.sync_tombstones().await?;
         let _lock = shared.maintenance.lock().await;
@@ -182,7 +186,7 @@ impl<D: Disk> LogInner<D> {
         let (disk, directory, base) = (&shared.disk, self.directory(), new.base_offset);
         let swap = directory.join(swap_name(base, end));
         let is_prepared = self.announce_swap(store, old, &new, end, repair.as_ref()).await;
-        // Later checkpoints list whichever files are there by then.
+        // Later checkpoints list whichever files exist at that time.
         let _announced = Announced(self, old);
         is_prepared?;
         if has_aborted {
@@ -228,7 +232,8 @@ impl<D: Disk> LogInner<D> {
         Ok(true)
     }
 
-    /// Makes durable that a start may find either `old` or `new`, and the gaps and damage that go with them.
+    /// Writes a checkpoint that lets recovery accept either `old` or `new`, with the corresponding gaps and
+    /// damage.
     async fn announce_swap(
         &self,
         store: &ShardStore<D>,
@@ -257,8 +262,8 @@ impl<D: Disk> LogInner<D> {
         self.settle_checkpoint(store).await
     }
 
-    /// The place of these neighbours among the log's closed segments, if they are all there and end at `end`. Where the log was truncated others of the same size
-    /// may have grown.
+    /// Returns the index of `old` among the closed segments, if they are unchanged and end at `end`. Sizes
+    /// alone do not prove that: after a truncation, new segments may have grown to the same size.
     fn find_closed(&self, old: &[SegmentMeta], end: Offset, truncations: u64) -> Option<usize> {
         let state = self.state.borrow();
         if !state.is_online() || self.shared.switches.closing.get() || state.truncations != truncations {
@@ -293,7 +298,8 @@ mod tests {
         assert_eq!(cleaned_name(Offset(12)), "00000000000000000012.log.cleaned");
     }
 
-    /// What a directory with these files holds after recovery. Files are empty, except those that are named with a block.
+    /// Returns the file names after the recovery of a directory with these files. The `full` ones have one
+    /// block.
     fn recovered(empty: &[&str], full: &[&str]) -> Vec<String> {
         block_on(async {
             let disk = SimDisk::new(1);
@@ -334,7 +340,7 @@ mod tests {
         let all = [log(0), told.clone(), log(10), log(20), cleaned, swap_name(Offset(0), Offset(20))];
         let all: Vec<&str> = all.iter().map(String::as_str).collect();
         assert_eq!(recovered(&[], &all), [log(0), told.clone(), log(20)]);
-        // It had its name already when the machine failed.
+        // The index had already been renamed at the time of the crash.
         let all = [told.clone(), log(20), swap_name(Offset(0), Offset(20))];
         let all: Vec<&str> = all.iter().map(String::as_str).collect();
         assert_eq!(recovered(&[], &all), [log(0), told, log(20)]);

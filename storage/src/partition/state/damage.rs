@@ -1,4 +1,4 @@
-//! What changes a log's state when damage is found, repaired or accepted.
+//! State transitions for damage that is detected, repaired or accepted.
 
 use super::LogState;
 use crate::{
@@ -8,11 +8,11 @@ use crate::{
 use std::ops::Range;
 
 impl LogState {
-    /// From now on its checkpoints say which files it must have, or do not.
+    /// Sets whether checkpoints list the log's segments and damage.
     pub fn format_changed(&mut self, records_integrity: bool) {
         let log = &mut self.log;
         log.records_integrity = records_integrity;
-        // Now that it can be repaired, a gap that compaction does not explain is damage.
+        // With repair available, a gap that compaction does not explain counts as damage.
         if records_integrity
             && std::mem::take(&mut log.assumed_gaps_below) == log.gaps_below
             && !log.config.cleanup_compact
@@ -21,7 +21,7 @@ impl LogState {
         }
     }
 
-    /// Something about a segment's integrity was found out, if the log still has it.
+    /// Updates a segment's integrity metadata, if the segment still exists.
     pub fn segment_flagged(&mut self, base_offset: Offset, flag: impl FnOnce(&mut SegmentMeta)) {
         if let Ok(at) = self.log.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) {
             flag(&mut self.log.segments[at]);
@@ -29,7 +29,7 @@ impl LogState {
         }
     }
 
-    /// Segments have come, gone or changed. Damage outside them is forgotten.
+    /// Recounts the corrupt segments, and drops the missing ranges below the first segment.
     pub(super) fn segments_changed(&mut self) {
         let log = &mut self.log;
         log.corrupt_segments = log.segments.iter().filter(|segment| segment.is_corrupt).count();
@@ -38,22 +38,21 @@ impl LogState {
         }
     }
 
-    /// The damage is another.
     pub fn damage_changed(&mut self, change: impl FnOnce(&mut Damage)) {
         change(&mut self.log.damage);
     }
 
-    /// The directory has files that were set aside for a repair, or has none any more.
     pub fn damaged_files_changed(&mut self, has_some: bool) {
         self.log.has_damaged_files = has_some;
     }
 
-    /// The log may have gaps below this offset.
+    /// Permits gaps in the offsets below `below`.
     pub fn gaps_allowed(&mut self, below: Offset) {
         self.log.gaps_below = self.log.gaps_below.max(below);
     }
 
-    /// A rewritten segment, which ends at `end`, is about to replace a damaged one. From now on the state is true of either.
+    /// Prepares the replacement of a damaged segment that ends at `end`. The resulting state is valid for
+    /// both the old and the new file.
     pub fn repair_announced(&mut self, outcome: &RepairOutcome, end: Offset) {
         self.gaps_allowed(outcome.gaps_below);
         let log = &mut self.log;
@@ -61,11 +60,12 @@ impl LogState {
         if outcome.is_mixed {
             log.damage.mixed_below = log.damage.mixed_below.max(log.gaps_below).max(end);
         }
-        // Another replica's records may be less compacted. If they counted as clean, they would outlive their tombstones.
+        // Another replica's records may be less compacted. If they counted as clean, they would outlive their
+        // tombstones.
         log.clean_end = Offset::ZERO;
     }
 
-    /// It has replaced the segment with these offsets.
+    /// Records that the repaired segment with these offsets has replaced the damaged one.
     pub fn repaired(&mut self, outcome: &RepairOutcome, offsets: Range<Offset>) {
         // The other replica may have compacted them with any committed record.
         self.rewriting(self.log.high_watermark);
@@ -73,23 +73,22 @@ impl LogState {
         log.damage.remove(offsets);
         log.has_unrecorded_repair = true;
         outcome.missing.iter().for_each(|range| log.damage.add(range.clone()));
-        // A compaction that began before has read the damaged log.
+        // Invalidate any compaction in progress, which has read the damaged log.
         log.truncations += 1;
         log.uncleanable = None;
         log.waiters.wake_all();
     }
 
-    /// The checkpoint may show damage that is gone, or is up to date.
     pub fn unrecorded_repair_changed(&mut self, has_one: bool) {
         self.log.has_unrecorded_repair = has_one;
     }
 
-    /// The log has a gap instead of these records.
+    /// Marks these offsets as missing.
     pub fn records_lost(&mut self, offsets: Range<Offset>) {
         self.log.damage.add(offsets);
     }
 
-    /// The missing records within `lost` are given up.
+    /// Turns the missing offsets within `lost` into an accepted gap.
     pub fn loss_accepted(&mut self, lost: Range<Offset>) {
         let end = self.log.damage.within(lost.clone()).last().map(|last| last.end);
         self.gaps_allowed(end.unwrap_or_default());

@@ -1,4 +1,4 @@
-//! What changes a log's state at its end: the log gives up its last part, is damaged, or is deleted.
+//! State transitions for a log that is truncated, sealed, taken offline or deleted.
 
 use super::{Availability, LogFields, LogState};
 use crate::{
@@ -12,28 +12,27 @@ use crate::{
 use std::rc::Rc;
 
 impl LogState {
-    /// The file of a deleted segment is about to be written again: whoever still reads it must not believe what comes.
+    /// Records that a deleted segment's file is about to be overwritten, which invalidates reads in progress.
     pub fn file_recycled(&mut self) {
         self.log.swaps += 1;
         self.log.recycled_files += 1;
     }
 
-    /// Records were set aside, or deleted from there.
     pub fn aside_changed(&mut self, aside: Option<Aside>) {
         self.log.aside = aside;
     }
 
-    /// The log is sealed, or takes changes again.
     pub fn seal_changed(&mut self, is_sealed: bool) {
         self.log.is_sealed = is_sealed;
     }
 
-    /// Nothing is appended from now on, until the log is truncated.
+    /// Rejects appends until the truncation ends.
     pub fn truncation_began(&mut self) {
         self.log.is_truncating = true;
     }
 
-    /// A checkpoint is about to say where the log ends. From now on nobody opens its files; should anything fail, that is what is known of the log.
+    /// Blocks segment reads before the truncation checkpoint is written. If the truncation fails,
+    /// `checkpoint` remains the log's checkpoint.
     pub fn truncation_announced(&mut self, checkpoint: PartitionCheckpoint) {
         let log = &mut self.log;
         assert_eq!(log.written_end, log.log_end, "everything is in segments");
@@ -42,11 +41,11 @@ impl LogState {
         log.last_checkpoint = Some(Box::new(checkpoint));
     }
 
-    /// The log ends where the truncation says, in files as in memory.
+    /// Applies a truncation in memory, after the files have been truncated.
     pub fn truncated(&mut self, truncation: Truncation) {
         let log = &mut self.log;
         let Truncation { end, log_start, segments, epochs, producers, transactions, .. } = truncation;
-        assert!(log.is_truncating && log.is_swapping, "nobody appends or reads meanwhile");
+        assert!(log.is_truncating && log.is_swapping, "appends and reads are blocked");
         (log.log_start, log.log_end, log.written_end, log.durable_end) = (log_start, end, end, end);
         (log.producers, log.transactions) = (producers, transactions);
         log.set_high_watermark(log.high_watermark.clamp(log_start, end));
@@ -69,7 +68,7 @@ impl LogState {
         self.segments_changed();
     }
 
-    /// The log, which was truncated to nothing, is the one that was set aside again.
+    /// Restores the state from the stash, after the log was truncated to empty.
     pub(in crate::partition) fn restored_from(&mut self, former: FormerLog) {
         let FormerLog { checkpoint, mut segments } = former;
         self.restored(&PartitionCheckpoint { journal_from: self.log.journal_from, ..checkpoint.clone() });
@@ -80,17 +79,17 @@ impl LogState {
         self.leaders_log_start_taken_over();
     }
 
-    /// The truncation is over, whether it has succeeded or not.
+    /// Unblocks appends and reads, whether or not the truncation succeeded.
     pub fn truncation_ended(&mut self) {
         (self.log.is_truncating, self.log.is_swapping) = (false, false);
     }
 
-    /// What was known of the log before it was damaged. `None`: it is not damaged.
+    /// Sets the checkpoint to preserve while the log is offline, or clears it for a healthy log.
     pub fn last_known(&mut self, checkpoint: Option<PartitionCheckpoint>) {
         self.log.last_checkpoint = checkpoint.map(Box::new);
     }
 
-    /// The log does not serve any more.
+    /// Takes the log offline, preserves its checkpoint and wakes its waiters.
     pub fn taken_offline(&mut self, why: Rc<str>) {
         if self.log.last_checkpoint.is_none() {
             self.log.last_checkpoint = Some(Box::new(PartitionCheckpoint::of(&self.log)));
@@ -99,13 +98,14 @@ impl LogState {
         self.log.waiters.wake_all();
     }
 
-    /// The partition is being deleted.
+    /// Marks the log as deleted and wakes its waiters.
     pub fn deleted(&mut self) {
         self.log.availability = Availability::Deleted;
         self.log.waiters.wake_all();
     }
 
-    /// The files of the deleted partition are gone. Another partition may take the directory's name: what readers find there from now on is not theirs.
+    /// Resets the state once the files are deleted. Invalidates reads in progress, because another partition
+    /// may reuse the directory name.
     pub fn files_deleted(&mut self) {
         let swaps = self.log.swaps + 1;
         self.log = LogFields { availability: Availability::Deleted, swaps, ..LogFields::default() };

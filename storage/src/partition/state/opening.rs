@@ -1,4 +1,5 @@
-//! What changes a log's state while its store is being opened: first the checkpoint, then the segments, then the journal.
+//! State transitions during recovery: first from the checkpoint, then from the segments, then from the
+//! journal.
 
 use super::LogState;
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
 use protocol::records::BatchView;
 
 impl LogState {
-    /// The log has at least what its checkpoint says.
+    /// Initializes the state from a checkpoint.
     pub fn restored(&mut self, checkpoint: &PartitionCheckpoint) {
         let log = &mut self.log;
         log.log_start = checkpoint.log_start;
@@ -25,7 +26,7 @@ impl LogState {
         log.high_watermark = checkpoint.high_watermark;
         log.clean_end = checkpoint.clean_end;
         log.journal_from = checkpoint.journal_from;
-        // Format version 1 does not say where a log has gaps.
+        // Format version 1 does not record where a log has gaps.
         let integrity = checkpoint.integrity.as_ref();
         (log.gaps_below, log.damage) =
             integrity.map_or((end, Damage::default()), |it| (it.gaps_below, it.damage.clone()));
@@ -40,7 +41,8 @@ impl LogState {
         }
     }
 
-    /// The segment files that the checkpoint knows are there. Of the active one that much is known which the checkpoint says.
+    /// Installs the segments that the checkpoint covers. The active one takes its size from the checkpoint,
+    /// and its file attributes from `file`.
     pub fn segments_restored(&mut self, closed: Vec<SegmentMeta>, active: SegmentMeta, file: &SegmentMeta) {
         let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
         let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
@@ -53,7 +55,7 @@ impl LogState {
         self.segments_changed();
     }
 
-    /// A segment file that no checkpoint knows continues the log. What it holds is yet to be looked at.
+    /// Adds a segment that is newer than the checkpoint. It counts as empty until it is scanned.
     pub fn segment_found(&mut self, segment: SegmentMeta) {
         let log = &mut self.log;
         if log.segments.is_empty() {
@@ -68,7 +70,7 @@ impl LogState {
         *active = SegmentMeta { size: 0, max_timestamp: Some(-1), ..segment };
     }
 
-    /// A sound batch was found in the active segment behind what is known of it.
+    /// Adds a valid batch that was found after the known end of the active segment.
     pub fn batch_found(&mut self, batch: &BatchView<'_>) {
         let log = &mut self.log;
         let base_offset = Offset(batch.base_offset());
@@ -94,34 +96,34 @@ impl LogState {
         log.check();
     }
 
-    /// All that the segments hold of the log has been found.
+    /// Marks everything recovered from the segments as durable.
     pub fn segments_recovered(&mut self) {
         let log = &mut self.log;
-        assert!(log.log_start <= log.log_end, "a checkpoint's log start is not behind its end");
+        assert!(log.log_start <= log.log_end, "a checkpoint's log start is not beyond its end");
         log.durable_end = log.log_end;
         log.check();
     }
 
-    /// The journal says up to where the log was committed.
+    /// Applies a high watermark entry from the journal.
     pub fn high_watermark_found(&mut self, high_watermark: Offset) {
         let log = &mut self.log;
         log.set_high_watermark(log.high_watermark.max(high_watermark.min(log.log_end)));
         log.check();
     }
 
-    /// An earlier log of this partition was deleted in `commit`: journal entries up to there are not replayed.
+    /// Skips the journal entries up to `commit`, in which an earlier log of this partition was deleted.
     pub fn recreated_after(&mut self, commit: u64) {
         self.log.journal_from = commit;
     }
 
-    /// All that the journal holds of the log was brought into segments, and the journal begins anew.
+    /// Resets the journal-related state, after all replayed entries have been flushed to segments.
     pub fn brought_into_segments(&mut self) {
         self.evicted(u64::MAX);
         (self.log.last_commit, self.log.is_dirty) = (0, false);
     }
 
-    /// The store is open, and all that was found is durable. The journal continues after `last_commit`, and reuses higher numbers if a
-    /// power failure dropped unsynced commits or the number of shards has changed.
+    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, and
+    /// reuses higher numbers if a power failure dropped unsynced commits or the number of shards has changed.
     pub fn opened(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;
@@ -137,7 +139,7 @@ impl LogState {
         log.check();
     }
 
-    /// The log has taken over a directory that was there when its partition was created.
+    /// Initializes the high watermark of a new partition that has adopted an existing directory.
     pub fn adopted(&mut self) {
         if self.log.high_watermark_mode == HighWatermarkMode::FollowsDurableEnd {
             self.committed(self.log.durable_end);

@@ -1,4 +1,4 @@
-//! What a log's state says after what has happened to it.
+//! Tests of log state transitions.
 
 use super::*;
 use crate::partition::truncate::Truncation;
@@ -35,7 +35,7 @@ fn the_high_watermark_of_the_only_replica_is_its_durable_end() {
 fn what_is_committed_but_not_durable_here_waits_for_the_sync() {
     let mut state = log(HighWatermarkMode::Replicated, 3);
     state.made_durable(Offset(10));
-    assert_eq!(state.high_watermark, Offset(0), "nobody has said that it is committed");
+    assert_eq!(state.high_watermark, Offset(0), "nothing is committed yet");
     assert!(state.committed(Offset(30)));
     assert_eq!(state.high_watermark, Offset(10));
     assert!(!state.committed(Offset(20)), "it never moves back");

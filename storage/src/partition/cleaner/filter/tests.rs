@@ -1,4 +1,4 @@
-//! What stays of batches, by their bytes.
+//! Tests of the batch filter.
 
 use protocol::{
     compression::Compression,
@@ -55,7 +55,7 @@ fn stopped_at(offset: i64) -> LastOfProducer {
 
 fn run(rules: &FilterRules, batches: &[Vec<u8>]) -> Filtered {
     let (mut progress, bytes) = (Progress::default(), Bytes::from(batches.concat()));
-    // Their epoch began earlier.
+    // The first batch must not count as the start of a leader epoch.
     progress.begins_epoch(&BatchView::parse(&bytes).unwrap());
     filter(rules, &mut progress, &bytes).unwrap()
 }
@@ -89,13 +89,13 @@ fn of_each_key_the_latest_record_stays_at_its_offset_in_every_codec() {
         let expected =
             [(13, "a", "4"), (14, "c", "5"), (15, "b", "6")].map(|(o, k, v)| (o, k.into(), Some(v.into())));
         assert_eq!(records(&filtered.bytes), expected);
-        assert_eq!(filtered.batches.len(), 2, "a batch of which nothing is left goes");
+        assert_eq!(filtered.batches.len(), 2, "an emptied batch is removed");
         assert_eq!((filtered.stats.records_read, filtered.stats.records_kept), (6, 3));
         assert!(!filtered.is_unchanged);
         let again = run(&rules(&all, 16), std::slice::from_ref(&filtered.bytes));
         assert!(
             again.is_unchanged && again.bytes == filtered.bytes,
-            "cleaning what is clean changes nothing"
+            "cleaning is idempotent"
         );
     }
 }
@@ -142,7 +142,7 @@ fn a_tombstone_gets_a_horizon_first_and_goes_only_behind_it() {
     assert!(second.is_unchanged, "the horizon is set once");
     r.now_ms = NOW + DAY;
     r.is_fully_replicated = false;
-    assert!(run(&r, std::slice::from_ref(&first.bytes)).is_unchanged, "a replica may not have heard of it");
+    assert!(run(&r, std::slice::from_ref(&first.bytes)).is_unchanged, "a replica may lack the tombstone");
     r.is_fully_replicated = true;
     let third = run(&r, &[first.bytes]);
     assert_eq!(records(&third.bytes), [(1, "b".into(), Some("2".into()))]);
@@ -174,12 +174,12 @@ fn the_last_batch_of_a_producer_and_of_the_pass_stay_as_empty_batches() {
         .collect();
     assert_eq!(facts, [(1, 2, 0, 2), (4, 4, 0, -1)]);
     left.iter().for_each(|b| b.check_crc().unwrap());
-    assert!(filtered.batches.iter().all(|b| b.max_timestamp == -1), "no record, no timestamp to be found");
+    assert!(filtered.batches.iter().all(|b| b.max_timestamp == -1), "an empty batch has no timestamp");
     let again = run(&r, std::slice::from_ref(&filtered.bytes));
     assert!(again.is_unchanged, "an empty batch that is needed stays");
     r.last_of_producer.insert(9, stopped_at(20));
     r.map_end = Offset(6);
-    assert!(run(&r, &[filtered.bytes]).bytes.is_empty(), "one that is not needed any more goes");
+    assert!(run(&r, &[filtered.bytes]).bytes.is_empty(), "an unneeded empty batch is removed");
 }
 
 #[test]
@@ -271,7 +271,8 @@ fn a_marker_outlives_its_batches_until_the_horizon_and_the_last_of_a_producer_st
     };
     let horizon = Some(NOW + DAY);
     assert_eq!(horizons(&first.bytes), [(1, None), (2, horizon), (3, horizon)]);
-    // The next pass finds no batch; the one behind the horizon removes the marker.
+    // The next pass finds no batch of the transaction and sets the horizon. A pass after the horizon removes
+    // the marker.
     r.outcomes = Arc::default();
     let second = filter(&r, &mut progress, &Bytes::from(first.bytes)).unwrap();
     assert_eq!(progress.take_aborted_with_batches(), []);
