@@ -1,4 +1,4 @@
-//! Writes `decode_fields` of a struct.
+//! Generates the `decode_fields` method of a struct.
 
 use crate::{
     emit::default_value,
@@ -6,7 +6,7 @@ use crate::{
 };
 use std::fmt::Write;
 
-/// The condition that the version is flexible, given that the struct exists only in some versions.
+/// Which of the versions that contain a struct are flexible. `When` holds the condition on `version`.
 pub enum Flexible {
     Never,
     Always,
@@ -21,7 +21,7 @@ pub fn flexible(message: &Message, s: &Struct) -> Flexible {
     }
 }
 
-/// `let flexible = …;`
+/// Emits `let flexible = …;`.
 pub fn flexible_binding(out: &mut String, message: &Message, s: &Struct) {
     let value = match flexible(message, s) {
         Flexible::Never => "false".to_string(),
@@ -61,7 +61,8 @@ pub fn decode(out: &mut String, message: &Message, s: &Struct) {
     writeln!(out, "}})\n}}").unwrap();
 }
 
-/// Reads the tagged fields, known ones into their variables, the others into `unknown_tagged_fields`.
+/// Emits code that decodes known tagged fields into their variables, and all others into
+/// `unknown_tagged_fields`.
 fn tags(out: &mut String, message: &Message, s: &Struct) {
     let tagged = s.tagged();
     let condition = match flexible(message, s) {
@@ -158,7 +159,7 @@ fn read_value(field: &Field, message: &Message, nullable: bool) -> String {
     }
 }
 
-/// The fewest bytes of an element that is no struct.
+/// An expression for the minimum encoded size of a non-struct array element.
 fn element_size(base: &Base, flexible: &str) -> String {
     match base {
         Base::Bool | Base::Int8 => "1".to_string(),
@@ -168,7 +169,7 @@ fn element_size(base: &Base, flexible: &str) -> String {
         Base::Uuid => "16".to_string(),
         Base::String => format!("if {flexible} {{ 1 }} else {{ 2 }}"),
         Base::Bytes | Base::Records => format!("if {flexible} {{ 1 }} else {{ 4 }}"),
-        Base::Struct(_) => unreachable!("structs know their own size"),
+        Base::Struct(_) => unreachable!("structs use MIN_WIRE_SIZE"),
     }
 }
 

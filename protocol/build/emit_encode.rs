@@ -1,4 +1,4 @@
-//! Writes `encode_fields` of a struct.
+//! Generates the `encode_fields` method of a struct.
 
 use crate::{
     emit::default_value,
@@ -31,7 +31,7 @@ pub fn encode(out: &mut String, message: &Message, s: &Struct) {
     writeln!(out, "Ok(())\n}}").unwrap();
 }
 
-/// Refuses a value that the version has no room for.
+/// The statement that rejects a non-default value in a version that lacks the field.
 fn refuse(field: &Field, s: &Struct, versions: &str) -> String {
     format!(
         "if {versions}{} {{ return Err(EncodeError::FieldNotInVersion {{ structure: {:?}, field: {:?}, version }}); }}",
@@ -50,7 +50,7 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
             None => present,
             Some(condition) => {
                 if !field.ignorable {
-                    assert!(field.versions.high >= s.versions.high, "tagged fields do not end");
+                    assert!(field.versions.high >= s.versions.high, "tagged fields must have an open-ended version range");
                     let before = format!("version < {} && ", field.versions.low);
                     writeln!(out, "{}", refuse(field, s, &before)).unwrap();
                 }
@@ -84,7 +84,7 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
     }
 }
 
-/// An expression that tells whether the field holds something else than its default.
+/// An expression that is true if the field differs from its default.
 fn differs_from_default(field: &Field) -> String {
     let value = format!("self.{}", field.ident());
     if field.nullable.is_some() {
@@ -158,7 +158,7 @@ fn write_value(field: &Field, value: &str) -> String {
 }
 
 fn write_scalar(base: &Base, flexible: &str, value: &str) -> String {
-    // A reference to a field of self needs no detour: `&self.x` is read as `self.x`.
+    // Emit `self.x` rather than `*&self.x`.
     let copied = value.strip_prefix('&').map_or(format!("*{value}"), str::to_string);
     let place = value.strip_prefix('&').unwrap_or(value);
     match base {

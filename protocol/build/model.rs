@@ -1,4 +1,4 @@
-//! The parsed schema: modules, messages, structs, fields; and the questions the emitters ask about them.
+//! The parsed schema (modules, messages, structs and fields), with the queries that the code generators need.
 
 /// An inclusive range of versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,7 +16,8 @@ impl Range {
         Range { low: self.low.max(other.low), high: self.high.min(other.high) }
     }
 
-    /// The condition on `version` that tells this range, for a version known to be in `valid`; None if it always holds.
+    /// The condition that `version` is in this range, given that it is in `valid`. `None` if that always
+    /// holds.
     pub fn condition(self, valid: Range) -> Option<String> {
         match (self.low <= valid.low, self.high >= valid.high) {
             (true, true) => None,
@@ -35,7 +36,7 @@ pub struct Module {
     pub messages: Vec<Message>,
 }
 
-/// An API key; without messages if only its name and its first flexible version are known.
+/// An API key. Its module has no messages if the schema gives only its name and first flexible version.
 pub struct Api {
     pub name: String,
     pub key: i16,
@@ -90,12 +91,12 @@ impl Message {
         if self.borrows(s) { format!("{}<'a>", s.name) } else { s.name.clone() }
     }
 
-    /// The fewest bytes that the struct takes on the wire in any of its versions.
+    /// The minimum encoded size of the struct over all of its versions.
     pub fn min_wire_size(&self, s: &Struct) -> usize {
         self.min_of_versions(s, false)
     }
 
-    /// As [`Message::min_wire_size`], if every array that mostly has one element has one.
+    /// Like [`Message::min_wire_size`], but assumes one element in each `few` array.
     pub fn usual_wire_size(&self, s: &Struct) -> usize {
         self.min_of_versions(s, true)
     }
@@ -158,7 +159,7 @@ pub struct Struct {
 }
 
 impl Struct {
-    /// Fields that are written one after the other, in order.
+    /// The untagged fields, in wire order.
     pub fn plain(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.tag.is_none())
     }
@@ -197,8 +198,9 @@ pub struct Field {
     pub tag: Option<u32>,
     pub default: Option<String>,
     pub ignorable: bool,
+    /// Whether the field keeps the non-compact encoding in flexible versions.
     pub classic: bool,
-    /// Whether the array mostly has one element.
+    /// Whether the array usually has exactly one element.
     pub few: bool,
     pub doc: String,
 }

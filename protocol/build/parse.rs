@@ -2,7 +2,7 @@
 
 use crate::model::{Api, Base, Field, Kind, Message, Module, Range, Struct};
 
-/// The line number and what is wrong there.
+/// A line number and an error message.
 type Problem = (usize, String);
 
 pub fn parse(text: &str) -> Result<Vec<Module>, Problem> {
@@ -113,7 +113,8 @@ fn flexible(line: &Line, at: usize) -> Result<Option<i16>, Problem> {
     }
 }
 
-/// Reads the fields at `indent`, which occur within `valid`, and returns the index of the first line after them.
+/// Reads the fields at `indent`, which occur within `valid`, and returns the index of the first line after
+/// them.
 fn block(
     lines: &[Line],
     mut at: usize,
@@ -196,7 +197,7 @@ fn field(line: &Line, valid: Range) -> Result<Field, Problem> {
     Ok(field)
 }
 
-/// `N`, `N+` or `N-M`, cut to `valid`.
+/// Parses `N`, `N+` or `N-M`, and intersects it with `valid`.
 fn range(word: &str, valid: Range) -> Option<Range> {
     let (low, high) = match word.strip_suffix('+') {
         Some(low) => (low.parse().ok()?, valid.high),
@@ -225,7 +226,7 @@ fn base_type(word: &str) -> Base {
     }
 }
 
-/// `DescribeConfigs` to `describe_configs`.
+/// Converts `DescribeConfigs` to `describe_configs`.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for (index, letter) in name.char_indices() {

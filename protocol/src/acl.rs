@@ -1,13 +1,15 @@
-//! The entries of access control lists. The numbers are those of Kafka's `org.apache.kafka.common.acl` and `.resource`.
+//! The entries of access control lists. The numbers are those of Kafka's `org.apache.kafka.common.acl` and
+//! `.resource`.
 
 use std::fmt;
 
-/// The one name that the cluster has as a resource.
+/// The name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// As a literal name: every resource of the type. As a name or a host of an entry: everybody, everywhere.
+/// Matches every resource of a type as a literal resource name, and every principal or host as a principal
+/// name or host.
 pub const WILDCARD: &str = "*";
 
-/// An enum whose variants have Kafka's numbers, and names as Kafka's tools write them.
+/// Defines an enum with Kafka's wire codes and the names that Kafka's tools use.
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $number:literal $text:literal,)* }) => {
         $(#[$doc])*
@@ -15,10 +17,9 @@ macro_rules! numbered {
         pub enum $name { $($(#[$variant_doc])* $variant,)* }
 
         impl $name {
-            /// All of them.
             pub const ALL: &[$name] = &[$($name::$variant,)*];
 
-            /// Kafka's number.
+            /// Kafka's wire code.
             pub fn wire(self) -> i8 {
                 match self { $($name::$variant => $number,)* }
             }
@@ -33,7 +34,7 @@ macro_rules! numbered {
                 match self { $($name::$variant => $text,)* }
             }
 
-            /// What has this name, in whatever case, with or without underscores.
+            /// Parses a name, ignoring case, underscores and hyphens.
             pub fn from_name(name: &str) -> Option<$name> {
                 let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
                 Self::ALL.iter().copied().find(|known| plain(known.name()) == plain(name))
@@ -51,37 +52,34 @@ macro_rules! numbered {
 numbered! {
     /// The kind of resource that an entry applies to.
     ResourceType {
-        /// A topic.
         Topic = 2 "TOPIC",
-        /// A group of whatever type.
+        /// A group of any type.
         Group = 3 "GROUP",
         /// The cluster as a whole.
         Cluster = 4 "CLUSTER",
-        /// A transactional id.
         TransactionalId = 5 "TRANSACTIONAL_ID",
-        /// A delegation token.
         DelegationToken = 6 "DELEGATION_TOKEN",
-        /// A user, for whom somebody else makes tokens.
+        /// A user on whose behalf another principal creates delegation tokens.
         User = 7 "USER",
     }
 }
 
 numbered! {
-    /// How an entry names resources.
+    /// How an entry's name matches resources.
     PatternType {
         /// The resource of exactly this name; `*` is every resource.
         Literal = 3 "LITERAL",
-        /// Every resource whose name begins so.
+        /// Every resource whose name has this prefix.
         Prefixed = 4 "PREFIXED",
     }
 }
 
 numbered! {
-    /// What can be done.
+    /// An operation that an ACL allows or denies.
     Operation {
-        /// Everything.
+        /// All operations.
         All = 2 "ALL",
-        /// Fetch, take part in a group.
+        /// Fetch, or join a group.
         Read = 3 "READ",
         /// Produce.
         Write = 4 "WRITE",
@@ -91,37 +89,37 @@ numbered! {
         Delete = 6 "DELETE",
         /// Change partitions, ACLs, users.
         Alter = 7 "ALTER",
-        /// Know that it is there.
+        /// View a resource's existence and metadata.
         Describe = 8 "DESCRIBE",
-        /// What brokers do.
+        /// Send inter-broker requests.
         ClusterAction = 9 "CLUSTER_ACTION",
-        /// See configs.
+        /// View configs.
         DescribeConfigs = 10 "DESCRIBE_CONFIGS",
         /// Change configs.
         AlterConfigs = 11 "ALTER_CONFIGS",
         /// Produce with a producer id.
         IdempotentWrite = 12 "IDEMPOTENT_WRITE",
-        /// Make delegation tokens for a user.
+        /// Create delegation tokens for a user.
         CreateTokens = 13 "CREATE_TOKENS",
-        /// See a user's delegation tokens.
+        /// View a user's delegation tokens.
         DescribeTokens = 14 "DESCRIBE_TOKENS",
-        /// Take part in a two-phase commit.
+        /// Participate in a two-phase commit.
         TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
     }
 }
 
 numbered! {
-    /// What an entry does.
+    /// Whether an entry allows or denies an operation.
     Permission {
-        /// Forbids, whatever else allows.
+        /// Takes precedence over `Allow`.
         Deny = 2 "DENY",
-        /// Allows.
         Allow = 3 "ALLOW",
     }
 }
 
 impl ResourceType {
-    /// What can be done to a resource of this type, as Kafka's `AclEntry.supportedOperations` tells clients who ask what they may do.
+    /// The operations that apply to this resource type, for reporting authorized operations: Kafka's
+    /// `AclEntry.supportedOperations`.
     pub fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
@@ -142,21 +140,17 @@ impl ResourceType {
     }
 }
 
-/// One entry: who may, or may not, do what to which resources, from where.
+/// An ACL entry. It allows or denies a principal an operation on the matching resources from a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AclBinding {
-    /// The resources' type.
     pub resource_type: ResourceType,
-    /// Their name, or how their names begin.
+    /// The resource name or prefix, depending on `pattern_type`.
     pub resource_name: String,
-    /// Which of these.
     pub pattern_type: PatternType,
     /// `User:alice`, or `User:*`.
     pub principal: String,
     /// An address, a subnet in CIDR notation, or `*`.
     pub host: String,
-    /// What is done.
     pub operation: Operation,
-    /// Whether it is allowed or forbidden.
     pub permission: Permission,
 }

@@ -1,4 +1,4 @@
-//! API keys and the versions of the headers that belong to them.
+//! API keys and their header versions.
 
 use std::ops::RangeInclusive;
 
@@ -25,13 +25,13 @@ impl TryFrom<i16> for ApiKey {
     }
 }
 
-/// The version of the request header in front of a request.
+/// The request header version for an API version.
 pub const fn request_header_version(key: ApiKey, version: i16) -> i16 {
     if key.is_flexible(version) { 2 } else { 1 }
 }
 
-/// The version of the response header in front of an answer. ApiVersions always has version 0, so that a client that
-/// asked in a version the broker does not know can read the answer (KIP-511).
+/// The response header version for an API version. ApiVersions always uses version 0, so that a client can
+/// read the response even if the broker does not support its request version (KIP-511).
 pub const fn response_header_version(key: ApiKey, version: i16) -> i16 {
     match key {
         ApiKey::ApiVersions => 0,

@@ -1,8 +1,9 @@
-//! What clients make of answers, and what they ask in the same way: topics and brokers out of Metadata, offsets at a time, acks.
+//! Types and helpers that clients share: topics and brokers from Metadata responses, ListOffsets requests,
+//! and acks.
 //!
-//! - `address`: addresses of brokers as people type them;
-//! - [`isolation`]: which records are committed;
-//! - [`text`]: files as people save them, names as they may be printed.
+//! - `address`: parsing and formatting broker addresses;
+//! - [`isolation`]: filtering aborted transactions;
+//! - [`text`]: decoding text files, and escaping names for display.
 
 mod address;
 pub mod isolation;
@@ -19,34 +20,34 @@ use crate::messages::{ListOffsetsRequest, MetadataResponse};
 
 pub use address::{address_text, parse_address};
 
-/// The timestamp that stands for the end of a partition in ListOffsets.
+/// The ListOffsets timestamp that requests the end offset of a partition.
 pub const LATEST_TIMESTAMP: i64 = -1;
-/// The timestamp that stands for the first record that is there in ListOffsets.
+/// The ListOffsets timestamp that requests the log start offset.
 pub const EARLIEST_TIMESTAMP: i64 = -2;
 
-/// The config under which a broker of this project says, to who asks for it by name, why it refuses produce. Other brokers know no such config, and say nothing.
+/// A pseudo-config with the reason that this broker rejects produce requests. It is returned only when
+/// requested by name. Other implementations omit it.
 pub const PRODUCE_REFUSAL_CONFIG: &str = "broker.produce.refusal";
 
-/// Like [`PRODUCE_REFUSAL_CONFIG`], for the reason that tiered storage is failing on a broker.
+/// Like [`PRODUCE_REJECTION_CONFIG`], for the reason that tiered storage is failing on a broker.
 pub const TIERING_FAILURE_CONFIG: &str = "broker.tiering.failure";
 
-/// Like [`PRODUCE_REFUSAL_CONFIG`], for the number of partition directories that a broker has set aside.
+/// Like [`PRODUCE_REJECTION_CONFIG`], for the number of stray partition directories that a broker has
+/// quarantined.
 pub const STRAY_PARTITIONS_CONFIG: &str = "broker.stray.partitions";
 
-/// Like [`PRODUCE_REFUSAL_CONFIG`], for the number of tiered replicas on a broker's disks, including those in `reassigned/`.
+/// Like [`PRODUCE_REJECTION_CONFIG`], for the number of tiered replicas on a broker's disks, including those
+/// in `reassigned/`.
 pub const TIERED_REPLICAS_CONFIG: &str = "broker.tiered.replicas";
 
 /// One partition of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic.
     pub topic: String,
-    /// The partition's number.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// Partition `partition` of `topic`.
     pub fn new(topic: impl Into<String>, partition: i32) -> TopicPartition {
         TopicPartition { topic: topic.into(), partition }
     }
@@ -58,10 +59,9 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A partition as metadata shows it.
+/// A partition in a Metadata response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// Its number.
     pub index: i32,
     /// Broker id of its leader, or -1.
     pub leader: i32,
@@ -69,30 +69,27 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// Broker ids of all replicas, preferred leader first.
     pub replicas: Vec<i32>,
-    /// Broker ids of those in sync.
+    /// Broker ids of the ISR.
     pub in_sync_replicas: Vec<i32>,
 }
 
-/// A topic as metadata shows it.
+/// A topic in a Metadata response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Its id; nil from brokers older than Kafka 2.8.
+    /// The topic id; nil from brokers older than Kafka 2.8.
     pub id: Uuid,
-    /// Whether it is the broker's own.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, ascending.
+    /// Sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 impl Topic {
-    /// The partition with this number.
     pub fn partition(&self, index: i32) -> Option<&Partition> {
         self.partitions.iter().find(|partition| partition.index == index)
     }
 
-    /// All its partitions by name.
     pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions.iter().map(|partition| TopicPartition::new(&self.name, partition.index))
     }
@@ -121,13 +118,13 @@ impl From<&MetadataResponseTopic<'_>> for Topic {
     }
 }
 
-/// Where the brokers of an answer listen, as `host:port`, by id.
+/// The `host:port` of each broker in a Metadata response, by id.
 pub fn broker_addresses(response: &MetadataResponse<'_>) -> BTreeMap<i32, String> {
     response.brokers.iter().map(|broker| (broker.node_id, address_text(&broker.host, broker.port))).collect()
 }
 
-/// Asks a leader for the first offset at `timestamp` (ms since 1970, or one of the special values) or later, in each of these
-/// partitions of each topic.
+/// Builds a request for the first offset at or after `timestamp` (ms since the epoch, or a special value) in
+/// each of the given partitions.
 pub fn list_offsets<'a>(
     topics: impl IntoIterator<Item = (&'a str, Vec<i32>)>,
     timestamp: i64,
@@ -146,10 +143,7 @@ pub fn list_offsets<'a>(
     }
 }
 
-/// Reads the acks of a produce request from a command line.
-///
-/// # Errors
-/// What is allowed.
+/// Parses a command-line `acks` value. The error lists the valid values.
 pub fn parse_acks(text: &str) -> Result<i16, String> {
     match text {
         "0" => Ok(0),

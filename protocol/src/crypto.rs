@@ -2,7 +2,6 @@
 
 use aws_lc_rs::{constant_time, digest, hmac};
 
-/// SHA-256.
 pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     hash(&digest::SHA256, parts)
 }
@@ -12,7 +11,6 @@ pub fn sha1(parts: &[&[u8]]) -> [u8; 20] {
     hash(&digest::SHA1_FOR_LEGACY_USE_ONLY, parts)
 }
 
-/// HMAC-SHA256.
 pub fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     parts.iter().for_each(|part| context.update(part));

@@ -1,6 +1,6 @@
 //! Durations in configs.
 
-/// An ISO 8601 duration, as Java's `Duration` reads it: `PnDTnHnMn.nS`.
+/// Parses an ISO 8601 duration like Java's `Duration`: `PnDTnHnMn.nS`.
 pub fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;

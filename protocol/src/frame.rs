@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use std::borrow::Cow;
 
-/// Room for the small fields of a typical frame.
+/// The initial buffer capacity, enough for the small fields of a typical frame.
 const INITIAL_BYTES: usize = 256;
 
 /// Encodes a request with its length prefix and header, as segments for a vectored send.
@@ -49,10 +49,10 @@ pub fn encode_response<'a, M: Message<'a>>(
     Ok(e.finish())
 }
 
-/// Reads the header of a request from a frame without its length prefix. The decoder that comes back stands before the
-/// message.
+/// Decodes the header of a request frame without its length prefix. The returned decoder is positioned at the
+/// request body.
 ///
-/// The version need not be one that the message has: ApiVersions must be answered in any version.
+/// The API version is not validated, because an ApiVersions request of any version needs a response.
 pub fn decode_request_header(frame: &[u8]) -> Result<(RequestHeader<'_>, Decoder<'_>), DecodeError> {
     let mut peek = Decoder::new(frame);
     let key = ApiKey::try_from(peek.int16()?)?;
@@ -71,8 +71,8 @@ pub fn decode_response<'a, M: Message<'a>>(frame: &'a [u8], version: i16) -> Res
     Ok((header.correlation_id, message))
 }
 
-/// Encodes a message with its version in front, as coordinators store keys and values and consumers exchange
-/// subscriptions and assignments.
+/// Encodes a message with a version prefix, as used for coordinator records and for consumer subscriptions
+/// and assignments.
 pub fn encode_versioned<'a, M: Message<'a>>(message: &M, version: i16) -> Result<Bytes, EncodeError> {
     let mut e = Encoder::with_capacity(INITIAL_BYTES);
     e.int16(version);
@@ -80,7 +80,7 @@ pub fn encode_versioned<'a, M: Message<'a>>(message: &M, version: i16) -> Result
     Ok(e.finish_contiguous())
 }
 
-/// Reads a message that has its version in front; returns the version too.
+/// Decodes a version-prefixed message, and returns it with its version.
 pub fn decode_versioned<'a, M: Message<'a>>(bytes: &'a [u8]) -> Result<(i16, M), DecodeError> {
     let mut d = Decoder::new(bytes);
     let version = d.int16()?;

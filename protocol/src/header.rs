@@ -1,3 +1,3 @@
-//! The headers in front of requests and responses.
+//! Request and response headers.
 
 pub use crate::messages::header::{RequestHeader, ResponseHeader};

@@ -1,11 +1,13 @@
-//! JAAS login configuration: the value of `sasl.jaas.config`, and the files of `java.security.auth.login.config`.
+//! JAAS login configuration: the value of `sasl.jaas.config`, and the files of
+//! `java.security.auth.login.config`.
 //!
 //! ```text
 //! file    := (SECTION "{" modules "}" ";")*
 //! modules := (CLASS FLAG (NAME "=" VALUE)* ";")*
 //! ```
 //!
-//! Quotes, escapes and comments are those of Java's `StreamTokenizer`. A final semicolon is optional. Errors never quote the text, which holds passwords.
+//! Quotes, escapes and comments are those of Java's `StreamTokenizer`. A final semicolon is optional. Errors
+//! never quote the text, which holds passwords.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +18,11 @@ use thiserror::Error;
 pub struct LoginModule {
     /// The Java class.
     pub class: String,
-    /// Of a repeated option the last value counts.
+    /// If an option is repeated, the last value wins.
     pub options: BTreeMap<String, String>,
 }
 
 impl LoginModule {
-    /// The value of an option.
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
     }
@@ -70,7 +71,7 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Jaas
     Ok(sections)
 }
 
-/// The file that JVM options such as `KAFKA_OPTS` name.
+/// The path of the JAAS file in JVM options such as `KAFKA_OPTS`.
 pub fn file_in_jvm_options(options: &str) -> Option<&str> {
     let path = system_property(options, "java.security.auth.login.config")?.trim_start_matches('=');
     Some(path.strip_prefix("file://").or(path.strip_prefix("file:")).unwrap_or(path))
@@ -127,7 +128,8 @@ impl Parser<'_> {
         Ok(module)
     }
 
-    /// The next character after white space and comments. A backslash that YAML has kept from a continuation line is white space.
+    /// The next character after white space and comments. A backslash that YAML has kept from a continuation
+    /// line is white space.
     fn peek(&mut self) -> Option<char> {
         loop {
             self.rest = self.rest.trim_start();

@@ -1,22 +1,24 @@
 //! Kafka's wire protocol.
 //!
 //! - [`message_set`]: records in the formats of clients before Kafka 0.11;
-//! - [`messages`]: the structs of all requests, responses and coordinator records, generated from `protocol/schema`;
+//! - [`messages`]: the structs of all requests, responses and coordinator records, generated from
+//!   `protocol/schema`;
 //! - [`wire`]: the primitive types, the bounded [`Decoder`] and the [`Encoder`] that shares large records;
 //! - [`frame`]: whole frames with length prefix and [`header`];
 //! - [`acl`]: the entries of access control lists;
 //! - [`api`]: API keys and header versions;
 //! - [`error`]: Kafka's error codes;
-//! - [`client`]: what clients make of Metadata, and ask in the same way;
+//! - [`client`]: types and helpers that clients share;
 //! - [`crypto`]: hashes and MACs;
 //! - [`duration`]: ISO 8601 durations in configs;
 //! - [`escape`], [`redact`]: text without control characters, and without secrets;
 //! - [`otlp`]: the metrics that clients push;
-//! - [`partitioner`]: which partition a key belongs to;
-//! - [`properties`]: Java's properties files; [`providers`]: references in their values; [`jaas`]: login configuration;
-//! - [`records`]: record batches, looked into, checked and built; [`compression`]: their codecs;
-//! - [`sasl`]: how clients say who they are;
-//! - [`uuid_text`](mod@uuid_text): ids as Kafka writes them;
+//! - [`partitioner`]: mapping keys to partitions;
+//! - [`properties`]: Java's properties files; [`providers`]: references in their values; [`jaas`]: login
+//!   configuration;
+//! - [`records`]: parsing, validating and building record batches; [`compression`]: their codecs;
+//! - [`sasl`]: SASL authentication mechanisms;
+//! - [`uuid_text`](mod@uuid_text): Kafka's text form of UUIDs;
 //! - [`zookeeper`]: ZooKeeper's protocol, for its clients.
 
 pub mod acl;

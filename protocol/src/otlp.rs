@@ -1,4 +1,5 @@
-//! Decodes the gauges and sums in OpenTelemetry's `MetricsData`, the protobuf payload of PushTelemetry (KIP-714).
+//! Decodes the gauges and sums in OpenTelemetry's `MetricsData`, the protobuf payload of PushTelemetry
+//! (KIP-714).
 //!
 //! These fields are read, and all others skipped:
 //!
@@ -15,11 +16,12 @@
 //! AnyValue        := 1 string | 2 bool | 3 int | 4 double
 //! ```
 //!
-//! The input is untrusted. Points are visited instead of collected, so decoding takes linear time and constant memory.
+//! The input is untrusted. Points are visited instead of collected, so decoding takes linear time and
+//! constant memory.
 
 use std::borrow::Cow;
 
-/// The most attributes of one resource or point.
+/// The maximum number of attributes of one resource or point.
 pub const ATTRIBUTES_MAX: usize = 64;
 const CUMULATIVE: u64 = 2;
 

@@ -1,7 +1,8 @@
-//! Which partition a key belongs to, as Kafka's default partitioner decides it: clients of any make must agree on this, or records
-//! of one key are spread over partitions.
+//! Partitioning by key, compatible with Kafka's default partitioner. All clients must agree on it, or the
+//! records of one key are spread over several partitions.
 
-/// The partition of a record with this key in a topic of `partitions` partitions (`BuiltInPartitioner.partitionForKey`).
+/// The partition of a record with this key in a topic of `partitions` partitions
+/// (`BuiltInPartitioner.partitionForKey`).
 ///
 /// # Panics
 /// If `partitions` is 0.
@@ -9,7 +10,8 @@ pub fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 
-/// The partition of a record without a key: the `turn`th of those that have a leader, or of all if none has one.
+/// Chooses a partition for a record without a key, round-robin by `counter` among the partitions that have a
+/// leader, or among all if none has one.
 ///
 /// # Panics
 /// If `partitions` is 0.
@@ -43,10 +45,11 @@ pub fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The partition of `__consumer_offsets` that a group has: Kafka's `Utils.abs(groupId.hashCode()) % partitions`. Other tools compute it, too.
+/// A group's partition of `__consumer_offsets`: Kafka's `Utils.abs(groupId.hashCode()) % partitions`. Other
+/// tools compute it too.
 pub fn partition_of_group(group_id: &str, partitions: i32) -> i32 {
     let hash = java_hash(group_id);
-    // The absolute value of the minimum would not be an int.
+    // `i32::MIN.abs()` overflows.
     let hash = if hash == i32::MIN { 0 } else { hash.abs() };
     hash % partitions
 }

@@ -1,15 +1,19 @@
-//! Java's properties files, in which people keep the settings of Kafka's tools and brokers.
+//! A parser for Java properties files, the configuration format of Kafka's tools and brokers.
 //!
-//! `key=value`, `key: value` or `key value`; lines that begin with `#` or `!` are comments; a backslash at the end joins a line with the next, and before a character
-//! it stands for `\t`, `\n`, `\r`, `\f`, a code (`\u00e9`) or the character itself. Java reads such files as Latin-1, and people save them as UTF-8, UTF-16, Latin-1 or
-//! Windows-1252, with all line ends, and with a byte-order mark: all of them are read as they were meant.
+//! Entries are `key=value`, `key: value` or `key value`. Lines that start with `#` or `!` are comments. A
+//! trailing backslash continues the line. Other backslashes start an escape: `\t`, `\n`, `\r`, `\f`, a
+//! Unicode escape (`\u00e9`) or a literal character.
+//!
+//! Java reads these files as Latin-1. This parser detects UTF-8, UTF-16, Latin-1 and Windows-1252, and
+//! accepts any line endings and a byte order mark.
 
 use std::fmt;
 
-/// Reads all settings in their order. Of a key that is there more than once the last one counts, as in Java: that is left to the caller.
+/// Returns all entries in file order, including duplicate keys. The caller should use the last value, as Java
+/// does.
 ///
 /// # Errors
-/// A code after `\u` that is none.
+/// A malformed `\u` escape.
 pub fn parse(bytes: &[u8]) -> Result<Vec<(String, String)>, PropertiesError> {
     let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.split('\n').enumerate();
@@ -31,10 +35,10 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<(String, String)>, PropertiesError> {
     Ok(settings)
 }
 
-/// A line that cannot be read.
+/// A malformed Unicode escape.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PropertiesError {
-    /// Which one, counted from 1.
+    /// The 1-based line number.
     pub line: usize,
 }
 
@@ -48,7 +52,8 @@ impl std::error::Error for PropertiesError {}
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// The text of a file of settings, whatever encoding it was saved in: UTF-16 where two bytes are a character, UTF-8, and Windows-1252 in lines that are no UTF-8.
+/// Decodes a config file: as UTF-16 if that is detected, otherwise as UTF-8, with Windows-1252 for lines that
+/// are not valid UTF-8.
 pub fn decode(bytes: &[u8]) -> String {
     let utf_16 = |bytes: &[u8], from: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| from([pair[0], pair[1]]));
@@ -57,12 +62,12 @@ pub fn decode(bytes: &[u8]) -> String {
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        // Without a mark: such files begin with a character of ASCII.
+        // UTF-16 without a byte order mark: the first character is ASCII, so one of its bytes is zero.
         [1..=u8::MAX, 0, ..] => utf_16(bytes, u16::from_le_bytes),
         [0, 1..=u8::MAX, ..] => utf_16(bytes, u16::from_be_bytes),
         _ => {
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            // Line by line: editors add lines in one encoding to files in another.
+            // Decode line by line, because editors may append lines in a different encoding.
             bytes.split_inclusive(|byte| *byte == b'\n').fold(String::new(), |mut text, line| {
                 match std::str::from_utf8(line) {
                     Ok(line) => text.push_str(line),
@@ -74,7 +79,7 @@ pub fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// What Windows has where Latin-1 has control characters; the five codes without a meaning stand for themselves.
+/// Decodes a Windows-1252 byte. The five unassigned codes map to their Latin-1 control characters.
 fn windows_1252(byte: u8) -> char {
     const FROM_0X80: [char; 32] = [
         '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}',
@@ -86,12 +91,12 @@ fn windows_1252(byte: u8) -> char {
     }
 }
 
-/// An even number of backslashes is so many characters.
+/// Whether the line ends in an unescaped backslash, that is, in an odd number of them.
 fn ends_in_backslash(line: &str) -> bool {
     line.chars().rev().take_while(|character| *character == '\\').count() % 2 == 1
 }
 
-/// The key ends at the first separator that no backslash stands before.
+/// Splits a line into key and value at the first unescaped separator.
 fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.char_indices().find(|(_, character)| {
@@ -134,7 +139,7 @@ fn unescape(text: &str) -> Option<String> {
     Some(result)
 }
 
-/// Codes that follow each other may be halves of one character.
+/// Decodes consecutive `\u` escapes together, because they may form a surrogate pair.
 fn flush(units: &mut Vec<u16>, result: &mut String) {
     result.push_str(&String::from_utf16_lossy(units));
     units.clear();

@@ -1,4 +1,5 @@
-//! Kafka's config providers (KIP-297, KIP-421): `${file:PATH:KEY}`, `${directory:PATH:FILE}` and `${env:NAME}` in the values of a properties file.
+//! Kafka's config providers (KIP-297, KIP-421): `${file:PATH:KEY}`, `${directory:PATH:FILE}` and
+//! `${env:NAME}` in the values of a properties file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,9 +17,9 @@ pub struct Providers {
 #[derive(Debug)]
 struct Provider {
     class: String,
-    /// A regular expression for the names of variables; empty: all.
+    /// A regular expression for the allowed variable names. Empty allows all.
     allowlist_pattern: String,
-    /// A comma-separated list; empty: all.
+    /// A comma-separated list. Empty allows all paths.
     allowed_paths: String,
 }
 
@@ -62,7 +63,8 @@ impl Providers {
         }
     }
 
-    /// Replaces the references to declared providers. `variable` reads the environment. Results are not expanded again.
+    /// Replaces the references to declared providers. `variable` reads the environment. Results are not
+    /// expanded again.
     ///
     /// # Errors
     /// A reference cannot be resolved. Kafka would keep it as the value.
@@ -70,7 +72,7 @@ impl Providers {
         self.replace(value, |provider, argument| resolve(provider, argument, variable))
     }
 
-    /// The value without those references.
+    /// The value with all references to declared providers removed.
     pub fn literal_part(&self, value: &str) -> String {
         self.replace(value, |_, _| Ok(String::new())).unwrap_or_default()
     }

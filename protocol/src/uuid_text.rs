@@ -1,4 +1,5 @@
-//! Ids as Kafka's tools and files write them: 22 characters of URL-safe base64 without padding (`org.apache.kafka.common.Uuid`).
+//! Ids as Kafka's tools and files write them: 22 characters of URL-safe base64 without padding
+//! (`org.apache.kafka.common.Uuid`).
 
 use base64::Engine;
 use base64::alphabet::URL_SAFE;

@@ -1,8 +1,8 @@
 //! Kafka's primitive types on the wire, and the traits that all messages share.
 //!
-//! Integers are big-endian. Strings, bytes and arrays have a length in front: two or four bytes, or in *flexible*
-//! versions (KIP-482) an unsigned varint that counts from one, so that zero means null. Every struct of a flexible
-//! version ends with its tagged fields.
+//! Integers are big-endian. Strings, bytes and arrays have a length prefix: two or four bytes or, in
+//! *flexible* versions (KIP-482), an unsigned varint of the length plus one, where zero means null. Every
+//! struct of a flexible version ends with its tagged fields.
 
 mod decoder;
 mod encoder;
@@ -33,12 +33,11 @@ pub trait Message<'a>: Sized {
     /// The first version with compact lengths and tagged fields; `i16::MAX` if there is none.
     const FLEXIBLE_FROM: i16;
 
-    /// Reads the message from the front of what `d` has left. Bytes after it are left to the caller
-    /// ([`Decoder::finish`] refuses them).
+    /// Decodes the message at the current position of `d`. Trailing bytes are left to the caller
+    /// ([`Decoder::finish`] rejects them).
     fn decode(d: &mut Decoder<'a>, version: i16) -> Result<Self, DecodeError>;
 
-    /// Appends the message to `e`. Fails if a field that Kafka does not call ignorable is set although the version has
-    /// no room for it.
+    /// Appends the message to `e`. Fails if a non-ignorable field is set but does not exist in `version`.
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError>;
 
     /// The `throttle_time_ms` of a response; 0 if it has no such field.
@@ -46,7 +45,8 @@ pub trait Message<'a>: Sized {
         0
     }
 
-    /// A copy of a response with another `throttle_time_ms`; none if it has no such field. Versions without the field omit it.
+    /// A copy of a response with another `throttle_time_ms`; none if it has no such field. Versions without
+    /// the field omit it.
     fn with_throttle_time_ms(&self, _throttle_time_ms: i32) -> Option<Self> {
         None
     }
@@ -57,13 +57,13 @@ pub trait Message<'a>: Sized {
     }
 }
 
-/// A request and the type of its answer.
+/// A request, with its associated response type.
 pub trait Request<'a>: Message<'a> {
-    /// The answer, which has the same versions.
+    /// The response, which has the same versions.
     type Response<'r>: Message<'r>;
 }
 
-/// What the generated code imports.
+/// The imports of the generated code.
 pub(crate) mod generated {
     pub(crate) use super::{
         DecodeError, Decoder, EncodeError, Encoder, Few, MEMORY_FACTOR, Message, Records, Request,

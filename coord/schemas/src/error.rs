@@ -1,6 +1,6 @@
 //! The error of parsers and codecs.
 
-/// Why a schema or a record is invalid.
+/// An invalid schema or record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(String);

@@ -1,4 +1,5 @@
-//! JSON that keeps the order of keys and the digits of numbers. serde_json's features for that would change every crate's output.
+//! JSON that keeps the order of keys and the digits of numbers. serde_json's features for that would change
+//! every crate's output.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,11 +16,9 @@ pub enum Json {
     Bool(bool),
     /// A number as it was written.
     Number(String),
-    /// A string.
     String(String),
-    /// An array.
     Array(Vec<Json>),
-    /// An object. Of repeated keys, the last one counts.
+    /// If a key is repeated, the last value wins.
     Object(Vec<(String, Json)>),
 }
 
@@ -128,7 +127,7 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    /// Takes the next byte. Returns whether it is a bracket or a comma outside of strings.
+    /// Consumes the next byte. Returns whether it is a bracket or a comma outside of strings.
     pub fn is_structural(&mut self, byte: u8) -> bool {
         let was_escaped = std::mem::take(&mut self.is_escaped);
         self.is_escaped = self.is_in_string && !was_escaped && byte == b'\\';

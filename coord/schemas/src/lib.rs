@@ -4,13 +4,13 @@
 //! |---|---|
 //! | `error`, `source` | errors; a schema's text with its references, and their limits |
 //! | [`json`] | JSON that keeps the order of keys and the digits of numbers |
-//! | `tokens`, `numbers` | the words of a text; one spelling for each number |
+//! | `tokens`, `numbers` | tokenization; canonical forms of numbers |
 //! | `avro`, `protobuf`, `json_schema` | parsing, printing, compatibility and records of each format |
 //! | `parsed` | one interface to the three formats |
 //! | [`registry`] | subjects, ids and settings. It never parses a schema. |
 //!
-//! The libraries for Protobuf and JSON Schema have no bound on their time and may panic, so the broker uses [`Parsed`] only in
-//! worker processes.
+//! The libraries for Protobuf and JSON Schema have no bound on their time and may panic, so the broker uses
+//! [`Parsed`] only in worker processes.
 
 mod avro;
 mod error;

@@ -1,8 +1,10 @@
-//! One spelling for each JSON number. Clients parse a schema and print it again, so `0.0001` may arrive as `1.0E-4`, and `1.0` as `1`.
+//! A canonical form for JSON numbers. Clients parse a schema and print it again, so `0.0001` may arrive as
+//! `1.0E-4`, and `1.0` as `1`.
 
 use crate::json::Json;
 
-/// Puts all numbers into scientific notation. Integers keep their digits; the others are rounded to doubles, as clients do.
+/// Puts all numbers into scientific notation. Integers keep their digits; the others are rounded to doubles,
+/// as clients do.
 pub fn canonicalize(json: &mut Json) {
     match json {
         Json::Number(number) => *number = canonical(number),

@@ -60,11 +60,12 @@ impl Parsed {
         if let Kind::Protobuf(schema) = &self.0 { Ok(schema.serialized()) } else { self.text(false) }
     }
 
-    /// Three texts that tell schemas apart. `normalize` says how this schema would be stored.
+    /// Three texts that together identify the schema. `normalize` indicates how this schema would be stored.
     ///
-    /// The first is the same for all spellings of a schema. The others are for Protobuf, where clients may reorder declarations although
-    /// that changes the meaning of some records. The second has the positions of nested messages as Java counts them, and the defaults of
-    /// enums. The third has the positions as protoc counts them. For Avro, the second says whether the defaults are valid.
+    /// The first is the same for all spellings of a schema. The others are for Protobuf, where clients may
+    /// reorder declarations although that changes the meaning of some records. The second has the positions
+    /// of nested messages as Java counts them, and the defaults of enums. The third has the positions as
+    /// protoc counts them. For Avro, the second records whether the defaults are valid.
     pub fn identity(&self, normalize: bool) -> Result<[String; 3], Invalid> {
         Ok(match &self.0 {
             Kind::Avro(schema) => {
@@ -94,7 +95,7 @@ impl Parsed {
         }
     }
 
-    /// Why this schema cannot read data of `writer`; empty if it can.
+    /// The reasons that this schema cannot read data written with `writer`; empty if it can.
     pub fn problems_reading(&self, writer: &Parsed) -> Result<Vec<String>, Invalid> {
         match (&self.0, &writer.0) {
             // Avro's rules alone reject a field whose alias is the name of another.
@@ -137,7 +138,8 @@ impl Parsed {
         self.encode_as(json, message, false)
     }
 
-    /// Like [`Parsed::encode`], but an Avro decimal may also be a string of bytes. Any short text, such as `"N/A"`, is then some amount.
+    /// Like [`ParsedSchema::encode`], but an Avro decimal may also be a string of bytes. Any short text, such
+    /// as `"N/A"`, is then interpreted as a number.
     pub fn encode_standard(&self, json: &[u8]) -> Result<Vec<u8>, Invalid> {
         self.encode_as(json, None, true)
     }

@@ -1,4 +1,4 @@
-//! The text of a schema and of all that it references.
+//! The text of a schema and of its references, and the limits on processing them.
 
 use serde::{Deserialize, Serialize};
 
@@ -51,14 +51,12 @@ impl Format {
     }
 }
 
-/// All that is needed to parse a schema.
+/// The complete input for parsing a schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// The language.
     pub format: Format,
-    /// The schema.
     pub text: String,
-    /// The names and texts of direct and indirect references. Each follows those that it needs.
+    /// The names and texts of direct and indirect references, with dependencies first.
     pub references: Vec<(String, String)>,
 }
 
@@ -80,7 +78,8 @@ pub(crate) enum Form {
     Identity,
 }
 
-/// Bounds the memory of qualified names and JSON pointers. Each repeats its prefix, so their total can be quadratic in the text.
+/// Bounds the memory of qualified names and JSON pointers. Each repeats its prefix, so their total can be
+/// quadratic in the text.
 #[derive(Debug, Default)]
 pub(crate) struct NameBudget(usize);
 

@@ -1,4 +1,5 @@
-//! Splits `.proto` or JSON text into tokens, without judging them. It takes linear time and no memory, for any text.
+//! Splits `.proto` or JSON text into tokens, without validating them. It takes linear time and allocates
+//! nothing, for any text.
 
 /// A word or number with its dots and hyphens, a string with its quotes, or one other character.
 #[derive(Debug, Clone, Copy)]

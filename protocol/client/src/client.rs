@@ -23,7 +23,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// How long an operation is retried. Zero disables retries.
     pub retry_timeout: Duration,
-    /// Whether to suggest a similar name when a topic or group does not exist. This lists all topics or groups.
+    /// Whether to suggest a similar name when a topic or group does not exist. This lists all topics or
+    /// groups.
     pub suggest_names: bool,
 }
 
@@ -41,7 +42,7 @@ impl Config {
     }
 }
 
-/// What the client has learned about the cluster.
+/// Cached broker addresses and coordinators.
 #[derive(Default)]
 pub(crate) struct Cache {
     /// Addresses by broker id.
@@ -65,12 +66,10 @@ impl<T: Transport> Client<T> {
         Client { transport, config, pool: Pool::new(), cache: Mutex::default() }
     }
 
-    /// The client's transport.
     pub fn transport(&self) -> &T {
         &self.transport
     }
 
-    /// The client's settings.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -80,7 +79,8 @@ impl<T: Transport> Client<T> {
         i32::try_from(self.config.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// A connection to any broker: an idle one, or a new one to the first reachable bootstrap address or known broker.
+    /// A connection to any broker: an idle one, or a new one to the first reachable bootstrap address or
+    /// known broker.
     pub async fn any(&self) -> Result<PooledConnection<T::Stream>, ClientError> {
         self.routed_or_bootstrap(Target::AnyBroker).await
     }

@@ -1,4 +1,5 @@
-//! One connection to a broker: version negotiation, then one request at a time. It re-authenticates when its SASL session is about to expire.
+//! One connection to a broker: version negotiation, then one request at a time. It re-authenticates when its
+//! SASL session is about to expire.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +17,8 @@ use crate::{ClientError, Config, Route, Stream, Transport, check};
 /// A broker that does not support this version of ApiVersions responds in version 0 (KIP-511).
 const API_VERSIONS_VERSION: i16 = 3;
 const CORRELATION_ID_BYTES: usize = 4;
-/// The correlation id of the request after ApiVersions. A SASL listener closes the connection unless it is SaslHandshake.
+/// The correlation id of the request after ApiVersions. A SASL listener closes the connection unless it is
+/// SaslHandshake.
 const FIRST_REQUEST_ID: i32 = 2;
 
 /// The request versions that a broker supports, by API key.
@@ -93,13 +95,12 @@ impl<S: Stream> Connection<S> {
         &self.address
     }
 
-    /// The underlying stream.
     pub fn stream(&self) -> &S {
         &self.stream
     }
 
-    /// The stream, for callers that pipeline requests themselves. At [`Connection::renewal_time`] they must wait for their responses and call
-    /// [`Connection::renew_session`].
+    /// The stream, for callers that pipeline requests themselves. At [`Connection::renewal_time`] they must
+    /// wait for their responses and call [`Connection::renew_session`].
     pub fn stream_mut(&mut self) -> &mut S {
         &mut self.stream
     }
@@ -109,7 +110,8 @@ impl<S: Stream> Connection<S> {
         self.renewal.as_ref().map(|renewal| renewal.time)
     }
 
-    /// Re-authenticates if that is due (KIP-368). A broker closes the connection on any other request after the session has expired.
+    /// Re-authenticates if that is due (KIP-368). A broker closes the connection on any other request after
+    /// the session has expired.
     pub async fn renew_session(&mut self) -> Result<(), ClientError> {
         let Some(renewal) = self.renewal.take_if(|renewal| renewal.is_due()) else { return Ok(()) };
         // Boxed, so that the exchange does not enlarge the future of every request.
@@ -164,7 +166,7 @@ impl<S: Stream> Connection<S> {
         self.call_with(request, versions, self.timeout).await
     }
 
-    /// Like [`Connection::call_in`], with a timeout of its own.
+    /// Like [`Connection::call_in`], with an explicit timeout.
     pub async fn call_with<'m, 's, M: Request<'m>>(
         &'s mut self,
         request: &M,

@@ -36,7 +36,8 @@ pub struct UnavailableCoordinator {
 }
 
 impl<T: Transport> Client<T> {
-    /// The broker id of a coordinator. The result is cached; the lookup is retried while there is no coordinator.
+    /// The broker id of a coordinator. The result is cached; the lookup is retried while there is no
+    /// coordinator.
     pub async fn coordinator(&self, kind: CoordinatorType, key: &str) -> Result<i32, ClientError> {
         self.coordinator_with_retry(kind, key, ClientError::is_coordinator_error).await
     }
@@ -68,8 +69,8 @@ impl<T: Transport> Client<T> {
         Ok(id)
     }
 
-    /// A connection to a coordinator for the caller to keep. Also resets the client, so that no other connection stays open and the
-    /// next call looks the coordinator up again.
+    /// A connection to a coordinator for the caller to keep. Also resets the client, so that no other
+    /// connection stays open and the next call looks the coordinator up again.
     pub async fn dedicated_connection(
         &self,
         kind: CoordinatorType,
@@ -78,7 +79,7 @@ impl<T: Transport> Client<T> {
         self.connect_and_reset(self.coordinator(kind, key).await).await
     }
 
-    /// Like [`Client::dedicated_connection`], but fails at once if there is no coordinator.
+    /// Like [`Client::dedicated_connection`], but fails immediately if there is no coordinator.
     pub async fn try_dedicated_connection(
         &self,
         kind: CoordinatorType,
@@ -101,7 +102,8 @@ impl<T: Transport> Client<T> {
         self.cache().coordinators.remove(&(kind, key.to_owned()));
     }
 
-    /// Runs `request` on a connection to a coordinator, and retries while the coordinator is loading or has moved.
+    /// Runs `request` on a connection to a coordinator, and retries while the coordinator is loading or has
+    /// moved.
     ///
     /// A lost connection is not retried, because the request may have been executed.
     pub async fn with_coordinator<R>(

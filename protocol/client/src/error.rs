@@ -1,4 +1,4 @@
-//! Why an operation failed.
+//! Client errors and their messages.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use protocol::error::ErrorCode;
 
 use crate::TopicPartition;
 
-/// Why an operation failed.
+/// The error of a client operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The bootstrap list is empty.
@@ -15,25 +15,19 @@ pub enum ClientError {
     /// A connection could not be established.
     #[error("cannot connect to {address}: {source}")]
     Connect {
-        /// The broker's address.
         address: String,
-        /// The cause.
         source: io::Error,
     },
     /// A connection was lost or a request timed out. The broker may have executed the request.
     #[error("connection to {address} failed: {source}")]
     Connection {
-        /// The broker's address.
         address: String,
-        /// The cause.
         source: io::Error,
     },
     /// TLS failed in a way that a retry will not fix.
     #[error("TLS connection to {address} failed: {reason}")]
     Tls {
-        /// The broker's address.
         address: String,
-        /// The cause.
         reason: String,
     },
     /// A request has a string or a list that the protocol cannot carry.
@@ -41,21 +35,17 @@ pub enum ClientError {
     Unencodable {
         /// The request's name.
         api: &'static str,
-        /// What was too long.
         reason: String,
     },
     /// A response is malformed.
     #[error("Kafka protocol error with {address}: {reason}")]
     Protocol {
-        /// The broker's address.
         address: String,
-        /// What was wrong.
         reason: String,
     },
     /// The client and the broker have no version of a request in common.
     #[error("{address} does not support a compatible version of {api}{}", controller_hint(*.is_controller_only))]
     Unsupported {
-        /// The broker's address.
         address: String,
         /// Kafka's name for the API.
         api: &'static str,
@@ -65,13 +55,11 @@ pub enum ClientError {
     /// The cluster metadata does not list this broker.
     #[error("broker {id} is not in the cluster metadata (it may be down)")]
     UnknownBroker {
-        /// The broker id.
         id: i32,
     },
     /// The partition is offline.
     #[error("partition {} of '{}' has no leader: {why}", .partition.partition, .partition.topic)]
     NoLeader {
-        /// The partition.
         partition: TopicPartition,
         /// Where its replicas are, and which of those brokers are down.
         why: String,
@@ -79,7 +67,6 @@ pub enum ClientError {
     /// The topic does not exist.
     #[error("topic '{name}' does not exist{}", did_you_mean(.nearest.as_deref()))]
     NoSuchTopic {
-        /// The topic name.
         name: String,
         /// A topic with a similar name.
         nearest: Option<String>,
@@ -87,7 +74,6 @@ pub enum ClientError {
     /// The partition does not exist.
     #[error("topic '{topic}' has no partition {partition} (partition count: {count})")]
     NoSuchPartition {
-        /// The topic name.
         topic: String,
         /// The requested partition.
         partition: i32,
@@ -126,7 +112,7 @@ pub enum ClientError {
         controller_hint(*.code == ErrorCode::MISMATCHED_ENDPOINT_TYPE)
     )]
     Refused {
-        /// The operation.
+        /// A description of the operation, such as "listing ACLs".
         what: String,
         /// Kafka's error code.
         code: ErrorCode,
@@ -156,7 +142,8 @@ impl ClientError {
         }
     }
 
-    /// Whether a partition has no leader, or its leader does not know of it yet. Both are normal just after a topic was created.
+    /// Whether a partition has no leader, or its leader lacks its metadata. Both are normal just after a
+    /// topic was created.
     pub fn is_leaderless(&self) -> bool {
         matches!(self, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
             || matches!(
@@ -201,7 +188,7 @@ pub fn code_text(code: ErrorCode, message: Option<&str>) -> String {
     format!("{} ({})", message.trim_end_matches('.'), code.name())
 }
 
-/// Turns a nonzero error code into [`ClientError::Refused`]. `what` describes the operation.
+/// Turns a nonzero error code into [`ClientError::Rejected`]. `action` describes the operation.
 pub fn check(what: impl FnOnce() -> String, code: i16, message: Option<&str>) -> Result<(), ClientError> {
     let code = ErrorCode(code);
     if code.is_none() {

@@ -9,7 +9,8 @@ use crate::{ClientError, Topic, TopicPartition};
 /// Partition indexes by topic name.
 pub(crate) type PartitionsByTopic = BTreeMap<String, Vec<i32>>;
 
-/// Partitions grouped by the broker to query. Callers that have their own metadata fill it with [`PartitionsByBroker::add`].
+/// Partitions grouped by the broker to query. Callers that have their own metadata fill it with
+/// [`PartitionsByBroker::add`].
 #[derive(Debug, Clone, Default)]
 pub struct PartitionsByBroker(pub(crate) BTreeMap<i32, PartitionsByTopic>);
 
@@ -37,7 +38,7 @@ impl PartitionsByBroker {
             .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)))
     }
 
-    /// The partitions of each broker, for requests that do not wait for each other.
+    /// Splits this into one value per broker, so that the brokers can be queried independently.
     pub fn split(self) -> impl Iterator<Item = PartitionsByBroker> {
         self.0.into_iter().map(|of_broker| PartitionsByBroker([of_broker].into()))
     }
@@ -56,7 +57,7 @@ impl PartitionsByBroker {
 #[derive(Debug, Default)]
 #[must_use]
 pub struct Partial<V> {
-    /// What the brokers returned.
+    /// The results that were received.
     pub found: V,
     /// Brokers whose request failed as a whole.
     pub broker_errors: BTreeMap<i32, ClientError>,
@@ -89,7 +90,7 @@ impl<V> Partial<V> {
         Partial { found: convert(found), broker_errors, partition_errors }
     }
 
-    /// Takes over the errors of `other` and returns what it found.
+    /// Merges the errors of `other` into `self` and returns its results.
     pub(crate) fn absorb<W>(&mut self, other: Partial<W>) -> W {
         self.broker_errors.extend(other.broker_errors);
         self.partition_errors.extend(other.partition_errors);

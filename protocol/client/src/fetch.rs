@@ -19,12 +19,13 @@ pub struct FetchLimits {
 }
 
 impl<T: Transport> Client<T> {
-    /// Fetches from each of `positions` and passes each partition's response, including its error code, to `visit`. Returns the
-    /// throttle time in ms.
+    /// Fetches from each of `positions` and passes each partition's response, including its error code, to
+    /// `visit`. Returns the throttle time in ms.
     ///
-    /// The broker fills the response in the order of `positions`, grouped by topic. `topics` supplies the topic ids, which Fetch
-    /// needs from version 13 on. With older versions the ids are verified after the fetch, so in either case a topic that was
-    /// recreated yields UNKNOWN_TOPIC_ID instead of the new topic's records.
+    /// The broker fills the response in the order of `positions`, grouped by topic. `topics` supplies the
+    /// topic ids, which Fetch needs from version 13 on. With older versions the ids are verified after the
+    /// fetch, so in either case a topic that was recreated yields UNKNOWN_TOPIC_ID instead of the new topic's
+    /// records.
     pub async fn fetch(
         &self,
         leader: i32,

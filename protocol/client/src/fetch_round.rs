@@ -20,8 +20,8 @@ pub struct FetchOptions {
     pub isolation_level: i8,
 }
 
-/// One Fetch request for each leader of some partitions. [`Client::fetch_next`] sends them one at a time, so the caller holds
-/// only one response and may stop early.
+/// One Fetch request for each leader of some partitions. [`Client::fetch_next`] sends them one at a time, so
+/// the caller holds only one response and may stop early.
 #[derive(Debug)]
 pub struct FetchRound {
     pending: BTreeMap<i32, Vec<(TopicPartition, i64)>>,
@@ -31,7 +31,8 @@ pub struct FetchRound {
 }
 
 impl FetchRound {
-    /// Routes `positions`, which are partitions with their fetch offsets. Each leader fills its response in their order.
+    /// Routes `positions`, which are partitions with their fetch offsets. Each leader fills its response in
+    /// their order.
     pub fn new(
         leaders: &mut LeaderCache,
         positions: impl IntoIterator<Item = (TopicPartition, i64)>,
@@ -63,14 +64,14 @@ pub struct FetchedPartition {
     pub records: Vec<u8>,
     /// The aborted transactions among them.
     pub aborted: AbortedTransactions,
-    /// The last stable offset.
     pub last_stable_offset: i64,
     /// Whether a quota was exceeded. `records` may then be empty although the partition has records.
     pub is_throttled: bool,
 }
 
 impl<T: Transport> Client<T> {
-    /// Sends the next request of `round`, if any, and passes each partition's response, including its error code, to `visit`.
+    /// Sends the next request of `round`, if any, and passes each partition's response, including its error
+    /// code, to `visit`.
     ///
     /// Any error except OFFSET_OUT_OF_RANGE marks `leaders` stale.
     pub async fn fetch_next(
@@ -95,7 +96,8 @@ impl<T: Transport> Client<T> {
         result.map(drop)
     }
 
-    /// Fetches one partition from its leader. Returns `None` and marks `leaders` stale if it has no leader or an error code.
+    /// Fetches one partition from its leader. Returns `None` and marks `leaders` stale if it has no leader or
+    /// an error code.
     pub async fn fetch_partition(
         &self,
         leaders: &mut LeaderCache,

@@ -1,4 +1,5 @@
-//! Routing to partition leaders: a cache for operations that send many requests to the same topics, and retries for single queries.
+//! Routing to partition leaders: a cache for operations that send many requests to the same topics, and
+//! retries for single queries.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,8 @@ use protocol::error::ErrorCode;
 
 use crate::{Client, ClientError, PartitionsByBroker, Topic, TopicPartition, Transport};
 
-/// The metadata of some topics. Operations that are routed with it mark it stale when a leader is missing or returns an error.
+/// The metadata of some topics. Operations that are routed with it mark it stale when a leader is missing or
+/// returns an error.
 #[derive(Debug, Default)]
 pub struct LeaderCache {
     topics: BTreeMap<String, Topic>,
@@ -74,7 +76,8 @@ impl<T: Transport> Client<T> {
         Ok(())
     }
 
-    /// Runs `query`, and repeats it while a leader has moved, is not ready, or has not learned of a new partition yet.
+    /// Runs `query`, and repeats it while a leader has moved, is not ready, or has not learned of a new
+    /// partition yet.
     pub async fn on_leaders<R>(
         &self,
         mut leaders: PartitionsByBroker,
@@ -102,14 +105,15 @@ impl<T: Transport> Client<T> {
         let partitions: Vec<TopicPartition> = leaders.partitions().collect();
         let topics = self.topics_named(&topic_names(&partitions)).await?;
         let current = PartitionsByBroker::leaders(topics.values(), &partitions);
-        // A partition that is between two leaders must not be omitted.
+        // Do not drop a partition that is temporarily leaderless.
         if current.partitions().count() == partitions.len() {
             *leaders = current;
         }
         Ok(())
     }
 
-    /// Whether some broker knows all the partitions. One that does not may just be behind the others.
+    /// Whether the metadata of at least one broker has all the partitions. The other brokers may merely be
+    /// lagging.
     async fn all_exist(&self, leaders: &PartitionsByBroker) -> bool {
         let partitions: Vec<TopicPartition> = leaders.partitions().collect();
         let names = topic_names(&partitions);

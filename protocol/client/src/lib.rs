@@ -1,11 +1,11 @@
 //! The Kafka client of `brokerctl`, the console and `bench`.
 //!
-//! The client is asynchronous, but has no executor, sockets or clock: a [`Transport`] supplies them. All operations are methods of
-//! [`Client`], take `&self` and may run concurrently. Futures need not be `Send`.
+//! The client is asynchronous, but has no executor, sockets or clock: a [`Transport`] supplies them. All
+//! operations are methods of [`Client`], take `&self` and may run concurrently. Futures need not be `Send`.
 //!
 //! | module | subject |
 //! |---|---|
-//! | `transport` | what a program must supply |
+//! | `transport` | the sockets and clock that the application supplies |
 //! | `connection`, `sasl` | one connection: version negotiation, authentication, requests |
 //! | `client`, `pool` | routing, retries, connection reuse |
 //! | `fan_out` | concurrent requests to several brokers, with partial results |
@@ -17,7 +17,7 @@
 //! | `share` | share groups: the consumer, start offsets |
 //! | `transaction` | transactions: descriptions, hanging transactions |
 //! | `admin` | topics, configs, ACLs, users, quotas, the cluster |
-//! | `error` | why an operation failed |
+//! | `error` | error types |
 
 mod admin;
 mod client;

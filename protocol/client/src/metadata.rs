@@ -111,7 +111,8 @@ impl<T: Transport> Client<T> {
         Err(self.no_leader(topic, first.partition, &others).await)
     }
 
-    /// Those of `topics` that `broker` no longer knows by the same id, each with an error code. Topics without an id are ignored.
+    /// The topics that are missing from `broker`'s metadata or have a different id there, each with an error
+    /// code. Topics without an id are ignored.
     pub(crate) async fn stale_topics(
         &self,
         broker: i32,
@@ -208,7 +209,7 @@ fn explain_offline(topic: &Topic, partition: i32, live_brokers: &BTreeMap<i32, S
     }
 }
 
-/// `1, 2 and 3`
+/// Formats ids as `1, 2 and 3`.
 fn join_ids(ids: &[i32]) -> String {
     let ids: Vec<String> = ids.iter().map(i32::to_string).collect();
     match ids.split_last() {

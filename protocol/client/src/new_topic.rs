@@ -2,7 +2,8 @@
 
 use crate::{Client, ClientError, RETRY_BACKOFF, Topic, Transport};
 
-/// A broker that does not auto-create topics responds like one that has not finished yet, so this waits for only a second.
+/// A broker that does not auto-create topics responds like one that has not finished yet, so this waits for
+/// only a second.
 const AUTO_CREATION_ATTEMPTS: u32 = 10;
 
 impl<T: Transport> Client<T> {
@@ -17,7 +18,8 @@ impl<T: Transport> Client<T> {
         self.topic(name, auto_create).await
     }
 
-    /// Waits until the topic exists and every partition has a live leader, or until the retry timeout expires.
+    /// Waits until the topic exists and every partition has a live leader, or until the retry timeout
+    /// expires.
     pub async fn await_leaders(&self, name: &str) -> Result<Topic, ClientError> {
         self.retry(async || self.topic_with_leaders(name).await, is_pending).await
     }

@@ -63,7 +63,8 @@ impl<T: Transport> Client<T> {
         fan_out(requests).await.map(BTreeMap::from_iter)
     }
 
-    /// Like [`Client::list_offsets`], but follows leader changes and fails on any other error. Offline partitions are omitted.
+    /// Like [`Client::list_offsets`], but follows leader changes and fails on any other error. Offline
+    /// partitions are omitted.
     pub async fn offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Topic>,

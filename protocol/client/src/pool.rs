@@ -1,4 +1,5 @@
-//! Idle connections. An operation takes a connection out of the pool while it uses it, so concurrent operations never share one.
+//! Idle connections. An operation takes a connection out of the pool while it uses it, so concurrent
+//! operations never share one.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -35,7 +36,8 @@ impl<S: Stream> Pool<S> {
     }
 }
 
-/// A connection that returns to its client's pool when dropped, unless its last request failed or was canceled.
+/// A connection that returns to its client's pool when dropped, unless its last request failed or was
+/// canceled.
 pub struct PooledConnection<S: Stream> {
     connection: Option<Connection<S>>,
     pool: Weak<Idle<S>>,
@@ -77,7 +79,8 @@ impl<S: Stream> Drop for PooledConnection<S> {
     }
 }
 
-/// The client's locks guard plain maps that a panic cannot leave inconsistent. They are never held across an await.
+/// The client's locks guard plain maps that a panic cannot leave inconsistent. They are never held across an
+/// await.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -16,7 +16,8 @@ pub enum LogPosition {
 }
 
 impl<T: Transport> Client<T> {
-    /// The offset of `position` in each of `partitions`, whose end offsets are in `ends`. A timestamp after all records is the end.
+    /// The offset of `position` in each of `partitions`, whose end offsets are in `ends`. A timestamp after
+    /// all records is the end.
     pub async fn resolve_position<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Topic>,

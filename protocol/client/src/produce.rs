@@ -23,7 +23,7 @@ pub struct ProduceBatch {
     pub acks: i16,
 }
 
-/// What the leader reports about a batch.
+/// The leader's result for an appended batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Appended {
     /// The base offset, which is unknown with `acks=0` and for some duplicates.
@@ -77,7 +77,8 @@ impl<T: Transport> Client<T> {
         Ok(Appended { offset, log_append_time_ms })
     }
 
-    /// Sends a batch to the partition's leader. After a retriable error it refreshes `topic` and resends, for up to `retry_timeout`.
+    /// Sends a batch to the partition's leader. After a retriable error it refreshes `topic` and resends, for
+    /// up to `retry_timeout`.
     ///
     /// Resending can duplicate records unless the batch has a producer id.
     pub async fn produce(
@@ -109,7 +110,7 @@ impl<T: Transport> Client<T> {
         self.retry(attempt, |error| error.code().is_some_and(ErrorCode::is_retriable)).await
     }
 
-    /// One attempt at [`Client::init_producer_id`], with a timeout of its own.
+    /// One attempt at [`Client::init_producer_id`], with an explicit timeout.
     pub async fn try_init_producer_id(&self, timeout: Duration) -> Result<(i64, i16), ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: None,

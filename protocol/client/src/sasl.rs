@@ -16,10 +16,11 @@ use crate::{ClientError, Connection, Stream, check};
 /// Acknowledges an OAUTHBEARER error challenge, after which the broker fails the authentication (RFC 7628).
 const BEARER_ERROR_ACK: &[u8] = &[1];
 
-/// The part of a session's lifetime after which it is renewed. The rest is for requests that the broker has not read yet.
+/// The fraction of a session's lifetime after which it is renewed. The margin covers requests that the broker
+/// has not read yet.
 const RENEW_AT: f64 = 0.75;
 
-/// Makes the first OAUTHBEARER message of each login. It may block to renew the token.
+/// Builds the first OAUTHBEARER message of each login. It may block to renew the token.
 pub type BearerSource = Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
 
 /// SASL credentials.
@@ -82,7 +83,7 @@ impl<S: Stream> Connection<S> {
         Ok(last.renewal_time.map(|time| Renewal { time, credentials: credentials.clone() }))
     }
 
-    /// Returns the last step.
+    /// Runs the handshake and the mechanism's exchange, and returns the last step.
     async fn log_in(&mut self, credentials: &Credentials) -> Result<Step, ClientError> {
         let Credentials { mechanism, user, password, is_token, kerberos, bearer } = credentials;
         let what = format!("authenticating to {} with {mechanism}", self.address());

@@ -1,4 +1,4 @@
-//! What a program supplies to the client: connections and a clock.
+//! The traits through which an application supplies the client with connections and a clock.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::{ClientError, Versions};
 pub enum Target {
     /// Any broker.
     AnyBroker,
-    /// Any node that has the cluster metadata and forwards changes to the active controller. Every broker does.
+    /// Any node that has the cluster metadata and forwards changes to the active controller. Every broker
+    /// does.
     Controller,
     /// The broker with this id.
     Broker(i32),
@@ -20,7 +21,6 @@ pub enum Target {
 
 /// A stream that needs neither version negotiation nor authentication. See [`Transport::route`].
 pub struct Route<S> {
-    /// The stream.
     pub stream: S,
     /// Names the peer in errors, in place of an address.
     pub peer: String,
@@ -28,7 +28,7 @@ pub struct Route<S> {
     pub versions: Versions,
 }
 
-/// Opens streams to brokers and keeps the time.
+/// Opens streams to brokers and provides the clock.
 #[allow(async_fn_in_trait, reason = "the futures need not be Send")]
 pub trait Transport {
     /// An open stream.
@@ -37,8 +37,8 @@ pub trait Transport {
     /// Connects to `host:port`, including any TLS handshake.
     async fn connect(&self, address: &str, timeout: Duration) -> Result<Self::Stream, ClientError>;
 
-    /// Lets a transport that reaches nodes by id do the routing. By default the client routes, using the bootstrap addresses and
-    /// Metadata requests. Streams returned here are not pooled.
+    /// Lets a transport that reaches nodes by id do the routing. By default the client routes, using the
+    /// bootstrap addresses and Metadata requests. Streams returned here are not pooled.
     async fn route(&self, _target: Target) -> Result<Option<Route<Self::Stream>>, ClientError> {
         Ok(None)
     }

@@ -1,4 +1,5 @@
-//! Any bytes as a key set, as a token, and as the header and claims of a token with a valid signature, in bounded memory.
+//! Fuzzes JWT validation under a memory bound. The input is used as a key set, as a token, and as the header
+//! and claims of a validly signed token.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as the content of a bucket's objects: they are rejected, or encode to the same bytes.
+//! Fuzzes the object formats of tiered storage. The input must be rejected, or re-encode to the same bytes.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Any bytes as a certificate, and as the value of a subject's common name with any ASN.1 tag.
+//! Fuzzes subject parsing. The input is used as a certificate, and as a common name with an arbitrary ASN.1
+//! tag.
 
 #![no_main]
 
@@ -26,7 +27,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     Subject::of(bytes);
     let Some((tag, value)) = bytes.split_first().filter(|(_, value)| value.len() <= 100) else { return };
     let name = Subject::of(&certificate(&element(*tag, &[value]))).name;
-    // No value may spell a second attribute.
+    // No value may inject a second attribute.
     let unescaped = name.replace("\\\\", "").replace("\\,", "").replace("\\+", "");
     assert!(name.is_empty() || name.starts_with("CN=") && !unescaped.contains([',', '+']), "{name:?}");
 });

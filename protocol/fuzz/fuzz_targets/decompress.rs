@@ -1,4 +1,4 @@
-//! Any bytes for any codec: an error or at most the limit, and what we compress comes back.
+//! Fuzzes the codecs. Decompression must fail or respect the limit, and compressed data must round-trip.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as the content of a JKS file with a valid digest: a result or an error.
+//! Fuzzes the JKS parser with arbitrary entries and a valid digest. It must not panic.
 
 #![no_main]
 
@@ -8,7 +8,7 @@ libfuzzer_sys::fuzz_target!(|entries: &[u8]| {
     let mut bytes = [b"\xfe\xed\xfe\xed", entries].concat();
     bytes.extend(protocol::crypto::sha1(&[b"Mighty Aphrodite", &bytes]));
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    std::fs::write(&file, bytes).expect("room for it");
+    std::fs::write(&file, bytes).expect("the temporary file is writable");
     let certificates = Source::File("", file.path());
     let _ = trusted_certificates(certificates, None);
     let keystore = Keystore { certificates, key: None, password: Some(""), key_password: None };

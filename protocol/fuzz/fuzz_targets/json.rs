@@ -1,4 +1,5 @@
-//! Any bytes as JSON: an error, or a value that prints and parses again without loss, in bounded memory.
+//! Fuzzes the JSON parser under a memory bound. An accepted value must round-trip through printing and
+//! parsing.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as what a producer before Kafka 0.11 sends: converted, and back.
+//! Fuzzes the up- and down-conversion of message sets, the record format before Kafka 0.11.
 
 #![no_main]
 

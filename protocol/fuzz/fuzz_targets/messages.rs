@@ -1,6 +1,6 @@
 //! Decodes every message type: two bytes choose the message, one its version, the rest is the frame.
 //!
-//! Nothing may panic, and what was read must be written in bytes that read and write the same from then on.
+//! Decoding must not panic, and a decoded message must encode to bytes that round-trip unchanged.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -43,6 +43,6 @@ fn read<'a, M: Message<'a>>(frame: &'a [u8], version: i16) -> Option<M> {
 
 fn write<'a, M: Message<'a>>(message: &M, version: i16) -> Vec<u8> {
     let mut e = Encoder::new();
-    message.encode(&mut e, version).expect("what was read can be written");
+    message.encode(&mut e, version).expect("a decoded message can be encoded");
     e.finish_contiguous().to_vec()
 }

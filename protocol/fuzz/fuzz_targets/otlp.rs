@@ -1,4 +1,4 @@
-//! Any bytes as pushed client metrics: an error, or points in proportion to the input.
+//! Fuzzes the OTLP decoder for client metrics. The number of data points must be bounded by the input size.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as a properties file: settings or an error, and a file that is saved with other line ends means the same.
+//! Fuzzes the properties parser. Converting the line endings to CRLF must not change the result.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as a produce request's records: validated, iterated, placed.
+//! Fuzzes the validation, iteration and offset assignment of produced record batches.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as what a client says before anybody knows who it is: frames of SASL, and messages of PLAIN, SCRAM and OAUTHBEARER.
+//! Fuzzes input from unauthenticated clients: SASL frames, and PLAIN, SCRAM and OAUTHBEARER messages.
 
 #![no_main]
 

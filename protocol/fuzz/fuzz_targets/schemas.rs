@@ -1,4 +1,5 @@
-//! A schema and, after a zero byte, a record. What is accepted must be stored and shown without loss, in bounded memory.
+//! Fuzzes schema parsing and record conversion under a memory bound. The input is a schema, a zero byte and a
+//! record. An accepted schema must be stored and printed without loss.
 
 #![no_main]
 
@@ -10,7 +11,8 @@ use schemas::{Format, Parsed, RECORD_BYTES_MAX, Source};
 const AVRO: MemoryBound = MemoryBound { constant_bytes: 1 << 20, factor: 256 };
 const PROTOBUF: MemoryBound = MemoryBound { constant_bytes: 2 << 20, factor: 1024 };
 const JSON_SCHEMA: MemoryBound = MemoryBound { constant_bytes: 2 << 20, factor: 512 };
-/// A few bytes of Avro can stand for an array of nulls of any length, so only the limit on a record bounds the result.
+/// A few bytes of Avro can stand for an array of nulls of any length, so only the limit on a record bounds
+/// the result.
 const RECORD: MemoryBound = MemoryBound { constant_bytes: 4 * RECORD_BYTES_MAX, factor: 1024 };
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

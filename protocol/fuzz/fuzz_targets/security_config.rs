@@ -1,5 +1,5 @@
-//! Any text as JAAS configuration, provider references, Kerberos rules, a DIGEST-MD5 response or PEM: a result or an error.
-//! JAAS is parsed in bounded memory.
+//! Fuzzes the parsers for JAAS configuration, provider references, Kerberos rules, DIGEST-MD5 responses and
+//! PEM. JAAS parsing has a memory bound.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Any bytes as what a client of ZooKeeper's protocol sends, and as what a server answers.
+//! Fuzzes the decoding of ZooKeeper requests and responses.
 
 #![no_main]
 

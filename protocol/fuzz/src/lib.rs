@@ -1,14 +1,15 @@
-//! Bounds the memory that a parser uses for each byte of its input. A target that uses this crate gets its counting allocator.
+//! Bounds the memory that a parser uses for each byte of its input. A target that uses this crate gets its
+//! counting allocator.
 
 #[path = "../../tests/support/counting_allocator.rs"]
 mod counting_allocator;
 
-/// The most heap memory that a parser may use at once, including its result.
+/// A limit on the peak heap memory of a parser, including its result.
 #[derive(Debug, Clone, Copy)]
 pub struct MemoryBound {
-    /// For any input.
+    /// The fixed allowance, independent of the input size.
     pub constant_bytes: usize,
-    /// In addition, for each byte of input.
+    /// The additional bytes allowed per input byte.
     pub factor: usize,
 }
 
@@ -16,7 +17,7 @@ impl MemoryBound {
     /// Runs `parse`, which reads `input_bytes` of input.
     ///
     /// # Panics
-    /// It exceeds the bound twice. The first run may initialize a library's static tables.
+    /// If two consecutive runs exceed the bound. The first run may initialize a library's static tables.
     #[track_caller]
     pub fn check<T>(self, input_bytes: usize, parse: impl Fn() -> T) -> T {
         let (limit, mut peak) = (self.constant_bytes + self.factor * input_bytes, 0);

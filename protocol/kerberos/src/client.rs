@@ -1,4 +1,4 @@
-//! The client's side, with mutual authentication.
+//! The client side of a GSSAPI exchange, with mutual authentication.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -7,22 +7,22 @@ use std::sync::{Mutex, PoisonError};
 use crate::gss::{Context, Credential, Usage};
 use crate::{NO_SECURITY_LAYER, system};
 
-/// Where a client's tickets come from, and which service they are for.
+/// The source of a client's tickets, and the service that they are for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
     /// `sasl.kerberos.service.name`
     pub service: String,
-    /// None: that of the keytab or the ticket cache.
+    /// `None` uses the principal of the keytab or the ticket cache.
     pub principal: Option<String>,
-    /// None: the ticket cache is used.
+    /// `None` uses the ticket cache.
     pub keytab: Option<String>,
-    /// None: the default cache, which `kinit` fills.
+    /// `None` uses the default cache, which `kinit` fills.
     pub ticket_cache: Option<String>,
     /// `useTicketCache`: the keytab is used only if the cache has no valid ticket.
     pub prefers_cache: bool,
 }
 
-/// One login.
+/// The client state of one GSSAPI login.
 #[derive(Debug)]
 pub struct ClientExchange<'i> {
     identity: &'i Identity,
@@ -34,7 +34,8 @@ pub struct ClientExchange<'i> {
 }
 
 impl ClientExchange<'_> {
-    /// A login to the server at `host:port`. As in the Java client, an IP address is resolved to its name, and a name is not canonicalized.
+    /// A login to the server at `host:port`. As in the Java client, an IP address is resolved to its name,
+    /// and a name is not canonicalized.
     pub fn new<'i>(identity: &'i Identity, address: &str) -> ClientExchange<'i> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = host.parse().ok().and_then(system::host_name);
@@ -50,7 +51,8 @@ impl ClientExchange<'_> {
         }
     }
 
-    /// Takes the server's message, which is empty at first. Returns the response, and whether it is the last one.
+    /// Processes the server's challenge, which is empty at first. Returns the response, and whether it is the
+    /// last one.
     pub fn step(&mut self, challenge: &[u8]) -> Result<(Vec<u8>, bool), String> {
         /// Concurrent first logins would reinitialize each other's in-memory cache.
         static CACHE: Mutex<()> = Mutex::new(());

@@ -55,7 +55,8 @@ macro_rules! library {
         struct Library { $($name: unsafe extern "C" fn($($argument),*) $(-> $result)?,)* }
 
         fn load() -> Option<Library> {
-            // SAFETY: the names end in NUL, the signatures are those of the headers, and the library is never unloaded.
+            // SAFETY: the names end in NUL, the signatures are those of the headers, and the library is never
+            // unloaded.
             unsafe {
                 let library = libc::dlopen(c"libgssapi_krb5.so.2".as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL);
                 if library.is_null() {
@@ -93,7 +94,7 @@ const NONE: Handle = null_mut();
 
 static LIBRARY: LazyLock<Option<Library>> = LazyLock::new(load);
 
-/// Makes a call, and returns whether it is complete.
+/// Calls a GSS function. Returns `true` for GSS_S_COMPLETE and `false` for GSS_S_CONTINUE_NEEDED.
 fn call(function: impl FnOnce(&Library, &mut u32) -> u32) -> Result<bool, String> {
     const MAJOR: c_int = 1;
     const MINOR: c_int = 2;
@@ -165,7 +166,8 @@ pub(crate) struct Credential(Handle);
 unsafe impl Send for Credential {}
 
 impl Credential {
-    /// For Kerberos only, so that no other installed mechanism can authenticate. `store` has the keys of MIT's credential store extension.
+    /// For Kerberos only, so that no other installed mechanism can authenticate. `store` has the keys of
+    /// MIT's credential store extension.
     pub fn acquire(
         usage: Usage,
         principal: Option<&str>,
@@ -203,7 +205,8 @@ pub(crate) struct Context(Handle);
 unsafe impl Send for Context {}
 
 impl Context {
-    /// Verifies a ticket. Returns the token for mutual authentication, which is empty unless the client asked for that.
+    /// Verifies a ticket. Returns the token for mutual authentication, which is empty unless the client
+    /// requested it.
     pub fn accept(&mut self, credential: &Credential, token: &[u8]) -> Result<Vec<u8>, String> {
         let (mut reply, mut flags) = (Output::default(), 0);
         // SAFETY: see the module.

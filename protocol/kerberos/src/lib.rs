@@ -1,4 +1,5 @@
-//! SASL GSSAPI (RFC 4752) with Kerberos, without a security layer. Calls read files, and a client's also contact the KDC, so they block.
+//! SASL GSSAPI (RFC 4752) with Kerberos, without a security layer. Calls read files, and a client's also
+//! contact the KDC, so they block.
 //!
 //! - `gss`: MIT's library, which is loaded on first use, so that only Kerberos users need it;
 //! - `server`, `client`: the two sides of an exchange;

@@ -13,12 +13,14 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
 /// A token of a format: a reference such as `$1`, or text. A backslash has no special meaning there.
 static FORMAT_TOKEN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\$([0-9]*)|[^$]+").expect("a valid pattern"));
-/// A token of a replacement, in the syntax of Java's `Matcher`: `$1`, `${name}`, an escaped character, text, or a stray `$` or `\`.
+/// A token of a replacement, in the syntax of Java's `Matcher`: `$1`, `${name}`, an escaped character, text,
+/// or a stray `$` or `\`.
 static REPLACEMENT_TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"\$([0-9]+)|\$\{([0-9A-Za-z]+)\}|\\(.)|([^$\\]+)|[$\\]").expect("a valid pattern")
 });
 
-/// Comma-separated rules: `DEFAULT`, or `RULE:[COMPONENTS:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. The first one that applies decides.
+/// Comma-separated rules: `DEFAULT`, or `RULE:[COMPONENTS:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. The
+/// first one that applies decides.
 #[derive(Debug)]
 pub struct LocalRules(Vec<Rule>);
 
@@ -65,7 +67,7 @@ impl LocalRules {
     pub fn user(&self, principal: &str, default_realm: &str) -> Option<String> {
         let (name, realm) = principal.split_once('@')?;
         let parts: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
-        // An escaped separator must not pass for a real one.
+        // An escaped separator must not be mistaken for a real one.
         if parts.len() > 3 || principal.contains('\\') || realm.contains(['/', '@']) {
             return None;
         }
@@ -132,7 +134,8 @@ fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, String> {
     pieces.collect()
 }
 
-/// A reference to a missing group is an error. Expanding it to nothing could give all principals the same name.
+/// A reference to a missing group is an error. Expanding it to nothing could give all principals the same
+/// name.
 fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
     let mut pieces = Vec::new();
     for token in REPLACEMENT_TOKEN.captures_iter(replacement) {

@@ -1,4 +1,4 @@
-//! The server's side. It needs a keytab, and never contacts the KDC.
+//! The server side of a GSSAPI exchange. It needs a keytab, and never contacts the KDC.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::gss::{Context, Credential, Usage, default_realm};
 use crate::{LocalRules, NO_SECURITY_LAYER};
 
-/// What a listener accepts tickets for.
+/// The Kerberos service for which a listener accepts tickets.
 #[derive(Debug, Clone)]
 pub struct Service {
     /// Read for every login, so that keys can be rotated.
@@ -41,14 +41,14 @@ pub enum Step {
     Challenge(Vec<u8>),
     /// The client is authenticated.
     Done {
-        /// Its full principal.
+        /// The client's full principal.
         principal: String,
-        /// What the rules map that to; none if no rule applies.
+        /// The user name that the rules map the principal to; `None` if no rule applies.
         user: Option<String>,
     },
 }
 
-/// One login. It must not be used after an error.
+/// The server state of one GSSAPI login. It must not be used after an error.
 #[derive(Debug)]
 pub struct ServerExchange {
     service: Service,
@@ -69,7 +69,7 @@ impl ServerExchange {
         ServerExchange { service, context: Context::default(), awaited: Awaited::Ticket }
     }
 
-    /// Takes the client's next message. The error is for the log.
+    /// Processes the client's next message. The error text is intended for the log.
     pub fn step(&mut self, message: &[u8]) -> Result<Step, String> {
         match self.awaited {
             Awaited::Ticket => {
@@ -92,7 +92,8 @@ impl ServerExchange {
         if self.service.principal.is_none() && target.split(['/', '@']).next() != Some(&self.service.name) {
             return Err(format!("the ticket is for {target}, but the service name is {}", self.service.name));
         }
-        // As in Kafka, the authorization id after the choice is ignored: clients send anything there, and the user is always the ticket's.
+        // As in Kafka, the authorization id after the choice is ignored: clients send anything there, and the
+        // user is always the ticket's.
         if !matches!(self.context.unwrap(message)?[..], [1, _, _, _, ..]) {
             return Err("the client chose a security layer that was not offered".to_owned());
         }

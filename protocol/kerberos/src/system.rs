@@ -7,7 +7,8 @@ use std::ptr::null_mut;
 
 const CONFIG_VARIABLE: &str = "KRB5_CONFIG";
 
-/// Makes the library read this `krb5.conf`. It takes the path only from the environment, so this fails once the process has a second thread.
+/// Makes the library read this `krb5.conf`. It takes the path only from the environment, so this fails once
+/// the process has a second thread.
 pub fn set_config_file(file: &Path) -> Result<(), String> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == file) {
         return Ok(());
@@ -20,7 +21,8 @@ pub fn set_config_file(file: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// The name of an address, if that name resolves to the address again. Source: Java's `InetAddress.getHostName`.
+/// The name of an address, if that name resolves to the address again. Source: Java's
+/// `InetAddress.getHostName`.
 pub(crate) fn host_name(address: IpAddr) -> Option<String> {
     let name = match address {
         IpAddr::V4(address) => name_of(&libc::sockaddr_in {

@@ -1,11 +1,11 @@
 //! Kafka's error codes.
 
-/// An error code as it stands in responses. Any number can arrive; [`name`](ErrorCode::name) tells the known ones.
+/// An error code in a response. Any value can be received; [`name`](ErrorCode::name) identifies the known
+/// ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ErrorCode(pub i16);
 
 impl ErrorCode {
-    /// The number.
     pub const fn code(self) -> i16 {
         self.0
     }
@@ -15,7 +15,6 @@ impl ErrorCode {
         self.0 == 0
     }
 
-    /// Whether this is an error.
     pub const fn is_err(self) -> bool {
         self.0 != 0
     }
@@ -55,7 +54,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// What the code means, for people.
+            /// A human-readable description.
             pub const fn message(self) -> &'static str {
                 match self.0 {
                     $($code => $message,)*
@@ -63,7 +62,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether clients may repeat the request and hope for a better answer.
+            /// Whether a retry of the request may succeed.
             pub const fn is_retriable(self) -> bool {
                 match self.0 {
                     $($code => error_codes!(@$retry),)*

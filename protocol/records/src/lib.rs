@@ -1,5 +1,5 @@
-//! The part of [`protocol`](../protocol/index.html) that handles every record. It is a crate of its own so that development builds
-//! can optimize it, and nothing else.
+//! The per-record code of [`protocol`](../protocol/index.html). It is a separate crate so that development
+//! builds can optimize just this part.
 //!
 //! - [`records`]: record batches: parsing, validation and building; [`compression`]: their codecs;
 //! - [`message_set`]: records in the formats of clients before Kafka 0.11;

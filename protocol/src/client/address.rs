@@ -1,18 +1,16 @@
-//! Addresses of brokers, as people type them and as brokers tell them.
+//! Parsing and formatting of broker addresses.
 
 use std::net::Ipv6Addr;
 
 use crate::redact;
 
-/// Where brokers listen for clients unless they are told otherwise.
+/// Kafka's default client port.
 const DEFAULT_PORT: u16 = 9092;
-/// What may stand in front of `://` and needs more than a plain connection; any other word is a listener's name.
+/// Schemes that require more than a plaintext connection. Any other scheme is treated as a listener name.
 const NOT_PLAIN: [&str; 5] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "HTTP", "HTTPS"];
 
-/// Reads one address of a list: `localhost`, `broker-1:9092`, `[::1]:9092`, `PLAINTEXT://broker-1:9092`. Nothing stays nothing: a list may end with a comma.
-///
-/// # Errors
-/// What is wrong with it.
+/// Normalizes one address of a list to `host:port`. Accepts `localhost`, `broker-1:9092`, `[::1]:9092` and
+/// `PLAINTEXT://broker-1:9092`. Empty input yields an empty string, so that a list may end with a comma.
 pub fn parse_address(text: &str) -> Result<String, String> {
     let text = text.trim();
     if text.is_empty() {
@@ -62,7 +60,7 @@ fn split(address: &str) -> Option<(&str, Option<&str>)> {
     }
     match address.rsplit_once(':') {
         None => Some((address, None)),
-        // Without brackets, what follows an address that is complete is the port.
+        // Without brackets, the last component is the port if the rest is a complete address.
         Some((host, port))
             if !host.contains(':') || host.parse::<Ipv6Addr>().is_ok() || host.contains('%') =>
         {

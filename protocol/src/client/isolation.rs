@@ -1,4 +1,5 @@
-//! What a consumer delivers that reads only committed records: brokers send aborted ones too, with a list of whose they are (KIP-98).
+//! Client-side filtering for `read_committed` consumers. Brokers also return aborted records, with a list of
+//! the aborted transactions (KIP-98).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,17 +11,18 @@ pub const READ_UNCOMMITTED: i8 = 0;
 /// The isolation level of consumers that see no record of an aborted or open transaction.
 pub const READ_COMMITTED: i8 = 1;
 
-/// Tells which batches of one partition in an answer belong to aborted transactions. They have to be shown to it in order.
+/// Identifies the aborted batches of one partition in a fetch response. Batches must be checked in offset
+/// order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AbortedTransactions {
-    /// Those that have not begun where reading is: first offset and producer.
+    /// The first offset and producer id of the aborted transactions that start after the current position.
     ahead: VecDeque<(i64, i64)>,
-    /// Producers whose batches are aborted here.
+    /// The producers that are in an aborted transaction at the current position.
     producers: BTreeSet<i64>,
 }
 
 impl AbortedTransactions {
-    /// Those that the answer names; none for who sees every record.
+    /// Takes the list from a fetch response, which is `None` for `read_uncommitted`.
     pub fn of(named: Option<&[AbortedTransaction]>) -> AbortedTransactions {
         let mut ahead: Vec<(i64, i64)> = named
             .unwrap_or_default()
@@ -52,7 +54,8 @@ mod tests {
     use super::*;
     use crate::records::{BatchBuilder, BatchOptions, assign, end_txn_marker, iter_batches};
 
-    /// A log of batches: `(producer, Some(is it transactional))` with one record, or `(producer, None)` with the outcome of its transaction.
+    /// A batch in a test log: `Record(producer_id, is_transactional)` or the marker
+    /// `End(producer_id, committed)`.
     enum Step {
         Record(i64, bool),
         End(i64, bool),
@@ -107,7 +110,7 @@ mod tests {
         let bytes = log(&steps);
         let left_out = |named: Option<&[AbortedTransaction]>| {
             let mut filter = AbortedTransactions::of(named);
-            let batches = iter_batches(&bytes).map(|batch| batch.expect("a sound batch"));
+            let batches = iter_batches(&bytes).map(|batch| batch.expect("a valid batch"));
             batches.filter(|batch| filter.has(batch)).map(|batch| batch.base_offset()).collect::<Vec<_>>()
         };
         assert_eq!(left_out(Some(&[aborted(2, 7), aborted(1, 0)])), [0, 7]);

@@ -1,25 +1,23 @@
-//! Text between people and command lines: files as editors, spreadsheets and other systems save them, and names that are printed.
+//! Text handling for command-line tools: decoding files with various encodings and line endings, and escaping
+//! names for display.
 
 pub use crate::escape::{is_unprintable, printable};
 
-/// What UTF-8 files begin with that some editors save.
+/// The byte order mark that some editors write at the start of UTF-8 files.
 const UTF_8_MARK: &[u8] = b"\xEF\xBB\xBF";
 const UTF_16_LITTLE_ENDIAN_MARK: &[u8] = b"\xFF\xFE";
 const UTF_16_BIG_ENDIAN_MARK: &[u8] = b"\xFE\xFF";
 
-/// A byte-order mark: how a text is encoded.
+/// The encoding that a byte order mark indicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ByteOrderMark {
-    /// UTF-8, which needs no such mark.
     Utf8,
-    /// UTF-16, the low byte first.
     Utf16LittleEndian,
-    /// UTF-16, the high byte first.
     Utf16BigEndian,
 }
 
 impl ByteOrderMark {
-    /// The mark with which `bytes` begin, and what follows it.
+    /// Splits `bytes` into a leading byte order mark and the rest.
     pub fn split(bytes: &[u8]) -> Option<(ByteOrderMark, &[u8])> {
         [
             (UTF_8_MARK, ByteOrderMark::Utf8),
@@ -31,10 +29,8 @@ impl ByteOrderMark {
     }
 }
 
-/// The text of a whole file in UTF-8 or, with a byte-order mark, in UTF-16; without that mark, each line ending with a line feed alone.
-///
-/// # Errors
-/// Why it is no text.
+/// Decodes a file in UTF-8 or, with a byte order mark, UTF-16. Strips the mark and normalizes line endings to
+/// LF.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf_16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks::<2>() else { return None };
@@ -55,7 +51,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 
 fn utf_8(bytes: &[u8]) -> Result<String, String> {
     match std::str::from_utf8(bytes) {
-        // Every other byte of ASCII characters in UTF-16 is zero; no text has zeros in UTF-8.
+        // NUL bytes suggest UTF-16 without a byte order mark, where every other byte of ASCII text is zero.
         Ok(text) if text.contains('\0') => {
             Err("contains NUL bytes: if it is UTF-16 text, save it as UTF-8".to_owned())
         }

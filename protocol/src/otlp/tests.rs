@@ -1,10 +1,11 @@
+//! Tests of the OTLP decoder.
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
 
-/// Name, whether it is a counter, attributes and value.
+/// A decoded point: its name, whether it is a counter, its attributes and its value.
 type Sample = (String, bool, Vec<(String, String)>, f64);
 
 /// Field 15 in each wire type.

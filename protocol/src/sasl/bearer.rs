@@ -7,13 +7,10 @@ use super::SaslError;
 
 /// The mechanism's name.
 pub const NAME: &str = "OAUTHBEARER";
-/// What separates the parts of the message.
 const SEPARATOR: char = '\u{1}';
 
-/// The token in the client's first message, and whom it wants to act as (empty: whom the token names).
-///
-/// # Errors
-/// It is no such message.
+/// Parses the client's first message into the token and the authorization id. An empty id means the token's
+/// own principal.
 pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
     let malformed = |problem| SaslError { mechanism: NAME, problem };
     let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
@@ -32,19 +29,20 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), SaslError> {
     Ok((token, acts_as))
 }
 
-/// The message that a client sends.
+/// Builds the client's first message.
 pub fn message(token: &str) -> Vec<u8> {
     message_with(token, [])
 }
 
-/// The same with SASL extensions (KIP-342).
+/// Builds the client's first message with SASL extensions (KIP-342).
 pub fn message_with<'e>(token: &str, extensions: impl IntoIterator<Item = (&'e str, &'e str)>) -> Vec<u8> {
     let extensions: String =
         extensions.into_iter().map(|(name, value)| format!("{name}={value}{SEPARATOR}")).collect();
     format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{extensions}{SEPARATOR}").into_bytes()
 }
 
-/// Decodes a part of a JWT or JWK. Like Kafka, it also accepts padding and the standard alphabet, which some providers use.
+/// Decodes a part of a JWT or JWK. Like Kafka, it also accepts padding and the standard alphabet, which some
+/// providers use.
 pub fn from_base64url(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }

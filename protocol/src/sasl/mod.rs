@@ -1,4 +1,4 @@
-//! SASL: how clients say who they are, as both sides of a connection need it.
+//! SASL mechanisms: the messages and computations for both clients and servers.
 //!
 //! - [`scram`]: SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677): keys, messages, the client's side;
 //! - [`plain`]: PLAIN (RFC 4616);
@@ -14,13 +14,12 @@ use thiserror::Error;
 
 use crate::crypto::{constant_time_eq, sha256};
 
-/// What the other side has sent is no message of the mechanism, or does not fit the exchange.
+/// A SASL message that is malformed, or invalid at this point of the exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("malformed {mechanism} message: {problem}")]
 pub struct SaslError {
-    /// The mechanism.
     pub mechanism: &'static str,
-    /// What is wrong; never a part of the message, which may hold secrets.
+    /// A description that never quotes the message, which may hold secrets.
     pub problem: &'static str,
 }
 

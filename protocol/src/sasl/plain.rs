@@ -5,14 +5,12 @@ use super::SaslError;
 /// The mechanism's name.
 pub const NAME: &str = "PLAIN";
 
-/// What a client has sent. It holds a password: it is not for logs.
+/// A PLAIN message from a client. It contains a password and must not be logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Login<'a> {
-    /// Who the client wants to act as; empty: as the user.
+    /// The identity to act as. Empty means `user`.
     pub authorization_id: &'a str,
-    /// The user's name.
     pub user: &'a str,
-    /// The password.
     pub password: &'a str,
 }
 

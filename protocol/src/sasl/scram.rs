@@ -1,4 +1,5 @@
-//! SCRAM: both sides prove that they know the password, and neither sends it (RFC 5802, 7677). Without channel binding, as in Kafka.
+//! SCRAM: both sides prove that they know the password, and neither sends it (RFC 5802, 7677). Without
+//! channel binding, as in Kafka.
 //!
 //! ```text
 //! client: n,,n=USER,r=CLIENT'S NONCE[,tokenauth=true]
@@ -17,12 +18,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::SaslError;
 use crate::crypto::constant_time_eq;
 
-/// The fewest iterations that a credential may have, as in Kafka (RFC 7677 asks for as many).
+/// The minimum iteration count of a credential, as in Kafka and RFC 7677.
 pub const ITERATIONS_MIN: u32 = 4096;
-/// The most iterations that a credential may have, as in Kafka.
+/// The maximum iteration count of a credential, as in Kafka.
 pub const ITERATIONS_MAX: u32 = 16_384;
 
-/// One of the two.
+/// A SCRAM mechanism, identified by its hash function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
     /// SCRAM-SHA-256
@@ -32,10 +33,9 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// Both.
     pub const ALL: [Mechanism; 2] = [Mechanism::Sha256, Mechanism::Sha512];
 
-    /// The name that clients ask for.
+    /// The SASL mechanism name.
     pub fn name(self) -> &'static str {
         match self {
             Mechanism::Sha256 => "SCRAM-SHA-256",
@@ -43,12 +43,11 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of this name.
     pub fn from_name(name: &str) -> Option<Mechanism> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    /// Kafka's number, in requests about users.
+    /// The mechanism's code in Kafka's SCRAM credential requests.
     pub fn wire(self) -> i8 {
         match self {
             Mechanism::Sha256 => 1,
@@ -56,12 +55,11 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of this number.
     pub fn from_wire(number: i8) -> Option<Mechanism> {
         Self::ALL.into_iter().find(|mechanism| mechanism.wire() == number)
     }
 
-    /// Length of its keys.
+    /// The length of the mechanism's keys.
     pub fn key_bytes(self) -> usize {
         match self {
             Mechanism::Sha256 => 32,
@@ -85,7 +83,8 @@ impl Mechanism {
         }
     }
 
-    /// The salted password of RFC 5802: one block of PBKDF2, with at least one iteration. Takes milliseconds by design.
+    /// The salted password of RFC 5802: one block of PBKDF2, with at least one iteration. Takes milliseconds
+    /// by design.
     pub fn salt_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let mut salted = vec![0; self.key_bytes()];
@@ -93,7 +92,7 @@ impl Mechanism {
         salted
     }
 
-    /// The keys that a server keeps of a salted password.
+    /// Derives the keys that a server stores from a salted password.
     pub fn keys(self, salted_password: &[u8]) -> ServerKeys {
         let client_key = self.hmac(salted_password, b"Client Key");
         ServerKeys {
@@ -103,22 +102,22 @@ impl Mechanism {
     }
 }
 
-/// Bytes as they stand in messages, and in files of users.
+/// Encodes in the base64 variant of SCRAM messages and user files.
 pub fn to_base64(bytes: &[u8]) -> String {
     BASE64.encode(bytes)
 }
 
-/// The bytes of such a text.
+/// The inverse of `to_base64`.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// What a server knows of a user's password. Neither logs in with it nor gives the password away.
+/// The keys that a server stores for a password. They neither suffice to log in nor reveal the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServerKeys {
-    /// By it the client's proof is checked.
+    /// Verifies the client's proof.
     pub stored_key: Vec<u8>,
-    /// With it the server signs.
+    /// Signs the server's final message.
     pub server_key: Vec<u8>,
 }
 
@@ -129,7 +128,7 @@ impl std::fmt::Debug for ServerKeys {
 }
 
 impl ServerKeys {
-    /// Checks the client's proof for the exchange; the server's signature if it is right.
+    /// Verifies the client's proof, and returns the server signature if it is valid.
     pub fn verify(&self, mechanism: Mechanism, auth_message: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
         let signature = mechanism.hmac(&self.stored_key, auth_message);
         if proof.len() != signature.len() {
@@ -140,7 +139,7 @@ impl ServerKeys {
             .then(|| mechanism.hmac(&self.server_key, auth_message))
     }
 
-    /// Whether these are the keys of the salted password.
+    /// Whether these keys were derived from `salted_password`.
     pub fn are_of(&self, mechanism: Mechanism, salted_password: &[u8]) -> bool {
         constant_time_eq(&mechanism.keys(salted_password).stored_key, &self.stored_key)
     }
@@ -155,22 +154,20 @@ fn malformed(problem: &'static str) -> SaslError {
 /// The client's first message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientFirst<'a> {
-    /// Who the client wants to act as; empty: as the user.
+    /// The identity to act as. Empty means `user`.
     pub authorization_id: String,
-    /// The user's name.
     pub user: String,
     /// The client's nonce.
     pub nonce: &'a str,
-    /// Whether a delegation token is meant (KIP-48).
+    /// Whether the client authenticates with a delegation token (KIP-48).
     pub is_token: bool,
     /// The GS2 header, which the final message repeats: `n,,`.
     pub gs2_header: &'a str,
-    /// The message without what is said about channel binding: a part of what is proved.
+    /// The message without its GS2 header (`client-first-message-bare`). It is part of the auth message.
     pub bare: &'a str,
 }
 
 impl<'a> ClientFirst<'a> {
-    /// Reads the message.
     pub fn parse(message: &'a [u8]) -> Result<ClientFirst<'a>, SaslError> {
         let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         let rest = text
@@ -201,16 +198,15 @@ impl<'a> ClientFirst<'a> {
 pub struct ClientFinal<'a> {
     /// The decoded `c=` attribute.
     pub channel_binding: Vec<u8>,
-    /// Both nonces.
+    /// The client's nonce followed by the server's.
     pub nonce: &'a str,
-    /// That it knows the password.
+    /// The client's proof that it knows the password.
     pub proof: Vec<u8>,
-    /// What is proved of this message.
+    /// The message without the proof. It is part of the auth message.
     pub without_proof: &'a str,
 }
 
 impl<'a> ClientFinal<'a> {
-    /// Reads the message.
     pub fn parse(message: &'a [u8]) -> Result<ClientFinal<'a>, SaslError> {
         let text = std::str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(malformed("missing proof"))?;
@@ -229,17 +225,17 @@ pub fn server_first(nonce: &str, salt: &[u8], iterations: u32) -> String {
     format!("r={nonce},s={},i={iterations}", BASE64.encode(salt))
 }
 
-/// The server's last message, if the proof was right.
+/// The server's final message after a valid proof.
 pub fn server_final(signature: &[u8]) -> String {
     format!("v={}", BASE64.encode(signature))
 }
 
-/// What both sides sign.
+/// The `AuthMessage` of RFC 5802, which both sides sign.
 pub fn auth_message(client_first_bare: &str, server_first: &str, client_final_without_proof: &str) -> String {
     [client_first_bare, server_first, client_final_without_proof].join(",")
 }
 
-/// The user's name as it stands in a message.
+/// Escapes `=` and `,` in a user name.
 fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
@@ -283,12 +279,12 @@ impl Client {
         client
     }
 
-    /// The first message.
     pub fn first(&self) -> String {
         format!("n,,{}", self.first_bare)
     }
 
-    /// The last message, after the server's first. What the server asks for is bounded: it could keep a client busy.
+    /// Computes the client's final message from the server's first. The iteration count is bounded, so that a
+    /// server cannot make the client burn CPU time.
     pub fn answer(&mut self, server_first: &[u8]) -> Result<String, SaslError> {
         let text = std::str::from_utf8(server_first).map_err(|_| malformed("invalid UTF-8"))?;
         let field = |name: &str| text.split(',').find_map(|field| field.strip_prefix(name));
@@ -318,7 +314,8 @@ impl Client {
         Ok(message)
     }
 
-    /// Whether the server has proved that it knows the user, too.
+    /// Whether the server's final message has a valid signature, which proves that the server has the user's
+    /// credential.
     pub fn is_proof(&self, server_final: &[u8]) -> bool {
         let signature = server_final.strip_prefix(b"v=").and_then(|text| BASE64.decode(text).ok());
         matches!((&self.expected_signature, signature), (Some(expected), Some(signature)) if constant_time_eq(expected, &signature))

@@ -1,32 +1,35 @@
-//! Reading: a cursor over a frame that never trusts a length.
+//! The decoder: a cursor over a frame that validates every length.
 
 use super::{DecodeError, Few, Records, tagged::Entry};
 use std::borrow::Cow;
 use uuid::Uuid;
 
-/// Decoding a frame of `N` bytes allocates at most `MEMORY_FACTOR * N` bytes in total, whatever the frame says.
+/// Decoding a frame of `N` bytes allocates at most `MEMORY_FACTOR * N` bytes in total, whatever lengths the
+/// frame declares.
 ///
-/// Strings, bytes and records are borrowed, so only arrays and unknown tagged fields allocate. Before an array of `n`
-/// elements is allocated, once and exactly, two things must hold: the frame has at least `n` times the fewest bytes of
-/// an element left, and the array fits the decoder's remaining budget, which starts at `MEMORY_FACTOR * N`. No honest
-/// message can hit the budget, because no type takes more than `MEMORY_FACTOR` times its fewest bytes on the wire (the
-/// generated code asserts that when it is compiled; it counts one element in arrays that mostly have one, such as the partitions of a topic).
+/// Strings, bytes and records are borrowed, so only arrays and unknown tagged fields allocate. An array of
+/// `n` elements is allocated once, with its exact size, and only if two conditions hold: the rest of the
+/// frame has at least `n` times an element's minimum wire size, and the array fits in the decoder's remaining
+/// budget, which starts at `MEMORY_FACTOR * N`.
+///
+/// A legitimate message cannot exhaust the budget, because no type takes more memory than `MEMORY_FACTOR`
+/// times its minimum wire size. The generated code asserts this at compile time, assuming one element in
+/// arrays that usually have one, such as the partitions of a topic.
 pub const MEMORY_FACTOR: usize = 40;
 
-/// The greatest length of a string in bytes.
+/// Kafka's limit on the length of a string.
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// A cursor over the bytes of a frame.
 #[derive(Debug, Clone)]
 pub struct Decoder<'a> {
-    /// What has not been read yet.
+    /// The unread bytes.
     buf: &'a [u8],
     /// How many bytes may still be allocated.
     memory: usize,
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads from the front of `buf`.
     pub fn new(buf: &'a [u8]) -> Self {
         Decoder { buf, memory: buf.len().saturating_mul(MEMORY_FACTOR) }
     }
@@ -41,7 +44,7 @@ impl<'a> Decoder<'a> {
         self.buf
     }
 
-    /// Refuses bytes that follow the message.
+    /// Fails if any bytes remain unread.
     pub fn finish(self) -> Result<(), DecodeError> {
         match self.buf.len() {
             0 => Ok(()),
@@ -73,43 +76,36 @@ impl<'a> Decoder<'a> {
         Ok(self.chunk::<1>()? != [0])
     }
 
-    /// A signed byte.
     #[inline]
     pub fn int8(&mut self) -> Result<i8, DecodeError> {
         self.chunk().map(i8::from_be_bytes)
     }
 
-    /// A signed 16-bit integer.
     #[inline]
     pub fn int16(&mut self) -> Result<i16, DecodeError> {
         self.chunk().map(i16::from_be_bytes)
     }
 
-    /// An unsigned 16-bit integer.
     #[inline]
     pub fn uint16(&mut self) -> Result<u16, DecodeError> {
         self.chunk().map(u16::from_be_bytes)
     }
 
-    /// A signed 32-bit integer.
     #[inline]
     pub fn int32(&mut self) -> Result<i32, DecodeError> {
         self.chunk().map(i32::from_be_bytes)
     }
 
-    /// A signed 64-bit integer.
     #[inline]
     pub fn int64(&mut self) -> Result<i64, DecodeError> {
         self.chunk().map(i64::from_be_bytes)
     }
 
-    /// A double-precision number.
     #[inline]
     pub fn float64(&mut self) -> Result<f64, DecodeError> {
         self.chunk().map(f64::from_be_bytes)
     }
 
-    /// A UUID.
     #[inline]
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
         self.chunk().map(Uuid::from_bytes)
@@ -176,13 +172,13 @@ impl<'a> Decoder<'a> {
         Ok((self.uvarint()? as usize).checked_sub(1))
     }
 
-    /// A string that is not null.
     #[inline]
     pub fn string(&mut self, flexible: bool) -> Result<Cow<'a, str>, DecodeError> {
         self.nullable_string(flexible)?.ok_or(DecodeError::UnexpectedNull)
     }
 
-    /// A string or null. What is not UTF-8 is replaced, as Java does it: clients of some languages put any bytes into a name or into an offset's metadata.
+    /// Reads a nullable string. As in Java, invalid UTF-8 is replaced, because some clients put arbitrary
+    /// bytes into names or offset metadata.
     #[inline]
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let Some(len) = self.short_len(flexible)? else { return Ok(None) };
@@ -196,26 +192,22 @@ impl<'a> Decoder<'a> {
         }))
     }
 
-    /// Bytes that are not null.
     #[inline]
     pub fn bytes(&mut self, flexible: bool) -> Result<Cow<'a, [u8]>, DecodeError> {
         self.nullable_bytes(flexible)?.ok_or(DecodeError::UnexpectedNull)
     }
 
-    /// Bytes or null.
     #[inline]
     pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Cow<'a, [u8]>>, DecodeError> {
         let Some(len) = self.len(flexible)? else { return Ok(None) };
         Ok(Some(Cow::Borrowed(self.take(len)?)))
     }
 
-    /// Records that are not null.
     #[inline]
     pub fn records(&mut self, flexible: bool) -> Result<Records<'a>, DecodeError> {
         self.nullable_records(flexible)?.ok_or(DecodeError::UnexpectedNull)
     }
 
-    /// Records or null.
     #[inline]
     pub fn nullable_records(&mut self, flexible: bool) -> Result<Option<Records<'a>>, DecodeError> {
         let Some(len) = self.len(flexible)? else { return Ok(None) };
@@ -228,7 +220,7 @@ impl<'a> Decoder<'a> {
         Ok(self.int8()? >= 0)
     }
 
-    /// An array that is not null, of elements that take at least `min_size` bytes each and are read by `element`.
+    /// Reads a non-null array. `element` decodes one element, which takes at least `min_size` bytes.
     #[inline]
     pub fn array<T>(
         &mut self,
@@ -240,7 +232,7 @@ impl<'a> Decoder<'a> {
         self.elements(len, min_size, element)
     }
 
-    /// As [`Decoder::array`], of an array that mostly has one element.
+    /// Like [`Decoder::array`], for an array that usually has one element.
     #[inline]
     pub fn few<T>(
         &mut self,
@@ -256,7 +248,7 @@ impl<'a> Decoder<'a> {
         self.elements(len, min_size, element).map(Few::Many)
     }
 
-    /// An array or null, of elements that take at least `min_size` bytes each and are read by `element`.
+    /// Reads a nullable array. `element` decodes one element, which takes at least `min_size` bytes.
     #[inline]
     pub fn nullable_array<T>(
         &mut self,
@@ -282,15 +274,15 @@ impl<'a> Decoder<'a> {
         Ok(elements)
     }
 
-    /// Room for exactly `len` elements of at least `min_size` bytes each, if the frame can hold them and the budget
-    /// allows it.
+    /// Allocates capacity for exactly `len` elements, if the frame can hold `min_size` bytes for each and the
+    /// budget allows it.
     #[inline]
     fn vec<T>(&mut self, len: usize, min_size: usize) -> Result<Vec<T>, DecodeError> {
         self.reserve(len, min_size, size_of::<T>())?;
         Ok(Vec::with_capacity(len))
     }
 
-    /// Takes memory for `len` elements out of the budget, if the rest of the frame can hold them.
+    /// Charges `len` elements to the memory budget, if the rest of the frame can hold them.
     #[inline]
     fn reserve(&mut self, len: usize, min_size: usize, memory_size: usize) -> Result<(), DecodeError> {
         assert!(min_size > 0, "elements without bytes would have no bound");
@@ -302,12 +294,12 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// How many tagged fields follow: a number that the frame has room for.
+    /// Reads the number of tagged fields, and checks it against the remaining bytes and the memory budget.
     #[inline]
     pub(crate) fn tag_count(&mut self) -> Result<u32, DecodeError> {
         let count = self.uvarint()?;
         if count > 0 {
-            // Twice the size of an entry, because sorting them needs room as well.
+            // Charge twice the size of an entry, because sorting needs scratch space.
             self.reserve(count as usize, 2, 2 * size_of::<Entry<'a>>())?;
         }
         Ok(count)
@@ -319,13 +311,13 @@ impl<'a> Decoder<'a> {
         Ok((self.uvarint()?, self.uvarint()? as usize))
     }
 
-    /// Confines the decoder to the next `size` bytes; returns what follows them, for [`Self::leave`].
+    /// Limits the decoder to the next `size` bytes. Returns the bytes after them, for [`Self::leave`].
     pub(crate) fn enter(&mut self, size: usize) -> Result<&'a [u8], DecodeError> {
         let inner = self.take(size)?;
         Ok(std::mem::replace(&mut self.buf, inner))
     }
 
-    /// Ends the confinement; the confined bytes must all have been read.
+    /// Removes the limit set by `enter`. Fails if any bytes within it are unread.
     pub(crate) fn leave(&mut self, outer: &'a [u8]) -> Result<(), DecodeError> {
         let inner = std::mem::replace(&mut self.buf, outer);
         if inner.is_empty() { Ok(()) } else { Err(DecodeError::TrailingBytes(inner.len())) }

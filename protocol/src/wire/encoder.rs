@@ -1,17 +1,18 @@
-//! Writing: small fields into one buffer, large records beside it without a copy.
+//! The encoder. It writes small fields into one buffer, and references large records without copying them.
 
 use super::{EncodeError, Few, Records, TaggedFields};
 use bytes::Bytes;
 use std::cell::Cell;
 use uuid::Uuid;
 
-/// Shared records of at least this many bytes become segments of their own; smaller ones are copied.
+/// Shared records of at least this many bytes become separate segments; smaller ones are copied.
 pub const SHARE_FROM_BYTES: usize = 1024;
-/// What is no larger is copied out of the encoder's buffer, and the buffer kept for the next message.
+/// Messages up to this size are copied out of the encoder's buffer, so that the next message can reuse the
+/// buffer.
 const COPY_OUT_BYTES: usize = 4096;
 
 thread_local! {
-    /// The buffer of the last encoder of this thread that was small.
+    /// A small buffer for reuse by the next encoder on this thread.
     static KEPT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -20,19 +21,18 @@ thread_local! {
 pub struct Encoder {
     /// Everything but the shared slices.
     buf: Vec<u8>,
-    /// Shared slices and the places in `buf` before which they belong, ascending.
+    /// The shared slices, each with its insertion position in `buf`, in ascending order.
     shared: Few<(usize, Bytes)>,
     /// Sum of the lengths of the shared slices.
     shared_bytes: usize,
 }
 
 impl Encoder {
-    /// An empty encoder.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty encoder with room for `capacity` bytes of small fields.
+    /// Preallocates `capacity` bytes for small fields.
     pub fn with_capacity(capacity: usize) -> Self {
         let mut buf = KEPT.take();
         buf.reserve(capacity);
@@ -44,12 +44,11 @@ impl Encoder {
         self.buf.len() + self.shared_bytes
     }
 
-    /// Whether nothing has been written.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes as the segments they consist of, in order, none of them empty.
+    /// Returns the encoded message as a sequence of nonempty segments.
     pub fn finish(self) -> Few<Bytes> {
         let buf = into_bytes(self.buf);
         if self.shared.is_empty() {
@@ -70,7 +69,7 @@ impl Encoder {
         segments.into()
     }
 
-    /// The bytes in one piece; copies if there are shared slices.
+    /// Returns the encoded message as one buffer. Copies if there are shared slices.
     pub fn finish_contiguous(self) -> Bytes {
         if self.shared.is_empty() {
             return into_bytes(self.buf);
@@ -82,7 +81,7 @@ impl Encoder {
         Bytes::from(all)
     }
 
-    /// Writes the number of bytes after the first four into the first four.
+    /// Fills in the frame's four-byte length prefix.
     pub(crate) fn patch_frame_length(&mut self) -> Result<(), EncodeError> {
         let len = self.len() - 4;
         let prefix = i32::try_from(len).map_err(|_| EncodeError::TooLong(len))?;
@@ -96,49 +95,41 @@ impl Encoder {
         self.buf.extend_from_slice(bytes);
     }
 
-    /// A boolean.
     #[inline]
     pub fn bool(&mut self, value: bool) {
         self.buf.push(u8::from(value));
     }
 
-    /// A signed byte.
     #[inline]
     pub fn int8(&mut self, value: i8) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A signed 16-bit integer.
     #[inline]
     pub fn int16(&mut self, value: i16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// An unsigned 16-bit integer.
     #[inline]
     pub fn uint16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A signed 32-bit integer.
     #[inline]
     pub fn int32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A signed 64-bit integer.
     #[inline]
     pub fn int64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A double-precision number.
     #[inline]
     pub fn float64(&mut self, value: f64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// A UUID.
     #[inline]
     pub fn uuid(&mut self, value: Uuid) {
         self.raw(value.as_bytes());
@@ -171,7 +162,6 @@ impl Encoder {
         self.buf.push(value as u8);
     }
 
-    /// A string.
     #[inline]
     pub fn string(&mut self, flexible: bool, value: &str) -> Result<(), EncodeError> {
         let len = i16::try_from(value.len()).map_err(|_| EncodeError::TooLong(value.len()))?;
@@ -184,13 +174,11 @@ impl Encoder {
         Ok(())
     }
 
-    /// Null in the place of a string.
     #[inline]
     pub fn null_string(&mut self, flexible: bool) {
         if flexible { self.uvarint(0) } else { self.int16(-1) }
     }
 
-    /// Bytes.
     #[inline]
     pub fn bytes(&mut self, flexible: bool, value: &[u8]) -> Result<(), EncodeError> {
         self.array_len(flexible, value.len())?;
@@ -198,7 +186,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Null in the place of bytes or records.
+    /// Writes a null bytes or records field.
     #[inline]
     pub fn null_bytes(&mut self, flexible: bool) {
         self.null_array(flexible);
@@ -216,7 +204,6 @@ impl Encoder {
         Ok(())
     }
 
-    /// Null in the place of an array.
     #[inline]
     pub fn null_array(&mut self, flexible: bool) {
         if flexible { self.uvarint(0) } else { self.int32(-1) }
@@ -245,8 +232,8 @@ impl Encoder {
         }
     }
 
-    /// Opens the tagged fields of a struct: `present` known ones will follow, then the unknown ones.
-    /// `known` is how many tags the schema knows; they count from zero.
+    /// Writes the number of a struct's tagged fields: `present` known ones plus the unknown ones. `known` is
+    /// the number of tags in the schema, which are numbered from zero.
     #[inline]
     pub(crate) fn tag_section(
         &mut self,
@@ -270,7 +257,7 @@ impl Encoder {
         self.buf.len()
     }
 
-    /// Ends the value that began at `start` by writing its size in front of it.
+    /// Ends the value that began at `start` by inserting its size prefix.
     pub(crate) fn end_tag(&mut self, start: usize) -> Result<(), EncodeError> {
         debug_assert!(
             self.shared.last().is_none_or(|(position, _)| *position < start),
@@ -284,7 +271,7 @@ impl Encoder {
     }
 }
 
-/// What was written, in memory of its own.
+/// Converts the buffer to `Bytes`. A small buffer is copied and kept for reuse.
 fn into_bytes(mut buf: Vec<u8>) -> Bytes {
     if buf.len() > COPY_OUT_BYTES || buf.capacity() > 2 * COPY_OUT_BYTES {
         return Bytes::from(buf);

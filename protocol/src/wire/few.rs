@@ -1,4 +1,4 @@
-//! A list that mostly has one element.
+//! A small vector that stores a single element inline.
 
 use std::array;
 use std::fmt;
@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 use std::slice;
 use std::vec;
 
-/// A list that mostly has one element, which it holds itself: only more of them need memory of their own. For what every request has, such as its
-/// one topic with one partition; elsewhere a `Vec` does.
+/// A list that stores a single element inline and allocates only for more. Use it for per-request data that
+/// usually has one element, such as a request's topics and partitions; elsewhere use a `Vec`.
 #[derive(Clone)]
 pub enum Few<T> {
     /// Exactly one element.
@@ -17,22 +17,20 @@ pub enum Few<T> {
 }
 
 impl<T> Few<T> {
-    /// An empty list.
     pub const fn new() -> Self {
         Few::Many(Vec::new())
     }
 
-    /// A list of this element.
     pub const fn one(element: T) -> Self {
         Few::One([element])
     }
 
-    /// An empty list with room for so many elements.
+    /// Allocates only if `capacity` is greater than one.
     pub fn with_capacity(elements: usize) -> Self {
         Few::Many(if elements > 1 { Vec::with_capacity(elements) } else { Vec::new() })
     }
 
-    /// Makes room for so many more elements.
+    /// Reserves capacity for `additional` more elements.
     pub fn reserve(&mut self, more: usize) {
         if self.len() + more > 1 {
             let mut elements = std::mem::take(self).into_vec();
@@ -41,7 +39,6 @@ impl<T> Few<T> {
         }
     }
 
-    /// Appends an element.
     pub fn push(&mut self, element: T) {
         match self {
             Few::Many(elements) if elements.capacity() > 0 => elements.push(element),
@@ -62,7 +59,6 @@ impl<T> Few<T> {
         }
     }
 
-    /// The elements as a `Vec`.
     pub fn into_vec(self) -> Vec<T> {
         match self {
             Few::One(one) => one.into(),
@@ -149,12 +145,10 @@ impl<T> Extend<T> for Few<T> {
     }
 }
 
-/// The elements of a [`Few`], by value.
+/// The owning iterator of a [`Few`].
 #[derive(Debug)]
 pub enum IntoIter<T> {
-    /// Of [`Few::One`].
     One(array::IntoIter<T, 1>),
-    /// Of [`Few::Many`].
     Many(vec::IntoIter<T>),
 }
 

@@ -1,15 +1,15 @@
-//! The value of a field of type records: one or more record batches, not looked into.
+//! The value of a `records` field: one or more record batches as opaque bytes.
 
 use bytes::Bytes;
 
 use super::Few;
 
-/// Record batches as they travel in produce requests and fetch responses.
+/// The record batches of a produce request or a fetch response.
 #[derive(Debug, Clone)]
 pub enum Records<'a> {
     /// A part of the frame that was decoded.
     Borrowed(&'a [u8]),
-    /// Slices of caches or of read buffers, sent in order without copying them together.
+    /// Slices of caches or read buffers, which are sent in order without being concatenated.
     Shared(Few<Bytes>),
 }
 
@@ -22,12 +22,11 @@ impl Records<'_> {
         }
     }
 
-    /// Whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes in one piece, borrowed if they already are.
+    /// The bytes as one slice. Copies only if they are split.
     pub fn contiguous(&self) -> std::borrow::Cow<'_, [u8]> {
         match self {
             Records::Borrowed(bytes) => (*bytes).into(),

@@ -1,4 +1,4 @@
-//! Tagged fields that the schema does not know (KIP-482).
+//! Tagged fields that are not in the schema (KIP-482).
 
 use super::{DecodeError, Decoder, EncodeError, Encoder};
 use std::borrow::Cow;
@@ -6,18 +6,17 @@ use std::borrow::Cow;
 /// Tag and raw value.
 pub(super) type Entry<'a> = (u32, Cow<'a, [u8]>);
 
-/// Unknown tagged fields of one struct, by ascending tag. They are kept so that a message can be passed on unharmed.
+/// The unknown tagged fields of one struct, by ascending tag. They are preserved so that a message can be
+/// forwarded unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaggedFields<'a>(Vec<Entry<'a>>);
 
 impl<'a> TaggedFields<'a> {
-    /// Whether there are none.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many there are.
     #[inline]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -57,8 +56,8 @@ impl<'a> TaggedFields<'a> {
         Ok(fields)
     }
 
-    /// Reads the value of an unknown field after its header. `left` fields remain, this one included: a number that
-    /// [`Decoder::tag_count`] has checked.
+    /// Reads the value of an unknown field after its header. `remaining` counts the unread fields including
+    /// this one, and has been validated by [`Decoder::tag_count`].
     pub(crate) fn read(
         &mut self,
         d: &mut Decoder<'a>,
@@ -74,7 +73,8 @@ impl<'a> TaggedFields<'a> {
         Ok(())
     }
 
-    /// Restores the order of tags after reading. Kafka writes them in order; of duplicates the last one counts.
+    /// Sorts the fields by tag after decoding; Kafka writes them already sorted. For a duplicate tag, the
+    /// last value wins.
     #[inline]
     pub(crate) fn sort(&mut self) {
         if self.0.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
@@ -84,7 +84,7 @@ impl<'a> TaggedFields<'a> {
         }
     }
 
-    /// Checks that no tag is below `known`, the number of tags that the schema knows.
+    /// Checks that no tag is below `known`, the number of tags in the schema.
     pub(crate) fn check(&self, known: u32) -> Result<(), EncodeError> {
         match self.0.first() {
             Some((tag, _)) if *tag < known => Err(EncodeError::BadTag(*tag)),
@@ -104,7 +104,7 @@ impl<'a> TaggedFields<'a> {
         Ok(())
     }
 
-    /// Refuses to drop the fields in a version without tagged fields.
+    /// Fails if there are any fields, because `version` does not support tagged fields.
     #[inline]
     pub(crate) fn refuse(&self, version: i16) -> Result<(), EncodeError> {
         if self.is_empty() { Ok(()) } else { Err(EncodeError::TagsNotInVersion(version)) }

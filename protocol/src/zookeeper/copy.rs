@@ -1,5 +1,6 @@
-//! Two requests that ZooKeeper does not have, for `brokerctl znodes dump` and `import`. ZooKeeper's own requests neither show whether a node is a container
-//! or has a TTL, nor set versions, timestamps and sequence counters.
+//! Two requests that ZooKeeper does not have, for `brokerctl znodes dump` and `import`. ZooKeeper's own
+//! requests neither show whether a node is a container or has a TTL, nor set versions, timestamps and
+//! sequence counters.
 //!
 //! ```text
 //! DescribeNode (10000) := path                      response: kind | creations int
@@ -13,16 +14,16 @@
 use super::jute::{JuteError, Reader, Writer};
 use super::types::Acl;
 
-/// What determines a node's lifetime.
+/// The type of a node, which determines its lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeKind {
-    /// Stays until it is deleted.
+    /// Exists until it is explicitly deleted.
     Persistent,
-    /// Ends with its session.
+    /// Deleted when its session ends.
     Ephemeral,
-    /// Ends after its last child.
+    /// Deleted after its last child is deleted.
     Container,
-    /// Ends when it has no children and was not modified for this many milliseconds.
+    /// Deleted when it has no children and has not been modified for this many milliseconds.
     TimeToLive(i64),
     /// Not stored: the path is reserved for the cluster's own metadata.
     Generated,
@@ -53,14 +54,12 @@ impl NodeKind {
     }
 }
 
-/// A node to create, or to replace, with the metadata that it has elsewhere.
+/// A node to create or replace, with its original metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeCopy<'a> {
-    /// Its path.
     pub path: &'a str,
-    /// Its data; absent and empty differ.
+    /// Null and empty data are distinct.
     pub data: Option<&'a [u8]>,
-    /// Its ACL.
     pub acl: Vec<Acl<'a>>,
     /// Persistent, container or TTL.
     pub kind: NodeKind,
@@ -68,7 +67,8 @@ pub struct NodeCopy<'a> {
     pub version: i32,
     /// Version of the ACL.
     pub acl_version: i32,
-    /// Children ever created: the number of the next sequential child. A higher counter on the server is kept.
+    /// Children ever created: the number of the next sequential child. A higher counter on the server is
+    /// kept.
     pub creations: i32,
     /// Creation time, milliseconds since the epoch.
     pub created_ms: i64,

@@ -1,43 +1,40 @@
-//! The primitive types of jute, ZooKeeper's serialization: big-endian integers; strings, buffers and lists with an i32 in front that says how many
-//! bytes or elements follow, -1 for none.
+//! The primitive types of Jute, ZooKeeper's serialization format. Integers are big-endian. Strings, buffers
+//! and lists have an i32 length prefix, which is -1 for null.
 
 use thiserror::Error;
 
-/// Why bytes are not what they should be.
+/// A malformed ZooKeeper message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum JuteError {
-    /// A field goes beyond the end.
+    /// A field extends beyond the end of the message.
     #[error("truncated message: {needed} bytes needed, {left} remaining")]
     Truncated {
         /// Bytes that the field needs.
         needed: usize,
-        /// Bytes that are left.
         left: usize,
     },
-    /// A length that cannot be.
+    /// A negative length other than -1.
     #[error("invalid length {0}")]
     Length(i32),
     /// A string that is not UTF-8.
     #[error("invalid UTF-8 in string")]
     Utf8,
-    /// A kind of request that is not known where it stands.
+    /// A type code that is unknown or invalid in its context.
     #[error("unknown operation type {0}")]
     Kind(i32),
 }
 
-/// Takes fields from a slice, and never allocates more than the slice has bytes.
+/// Decodes fields from a slice. Its allocations are bounded by the length of the slice.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Begins at the first byte.
     pub fn new(bytes: &'a [u8]) -> Self {
         Reader { bytes }
     }
 
-    /// Bytes that are left.
     pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
@@ -54,7 +51,6 @@ impl<'a> Reader<'a> {
         Ok(self.take(N)?.try_into().expect("take returned N bytes"))
     }
 
-    /// A boolean.
     pub fn bool(&mut self) -> Result<bool, JuteError> {
         Ok(self.array::<1>()?[0] != 0)
     }
@@ -69,7 +65,7 @@ impl<'a> Reader<'a> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    /// A length; none if it is -1.
+    /// Reads a length prefix; `None` for -1.
     fn length(&mut self) -> Result<Option<usize>, JuteError> {
         match self.i32()? {
             -1 => Ok(None),
@@ -77,18 +73,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A `buffer`, which may be absent.
+    /// Reads a nullable `buffer`.
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, JuteError> {
         self.length()?.map(|length| self.take(length)).transpose()
     }
 
-    /// A `ustring`; one that is absent is empty: no place tells the two apart.
+    /// Reads a `ustring`. Null is read as empty, because no field distinguishes the two.
     pub fn string(&mut self) -> Result<&'a str, JuteError> {
         let bytes = self.buffer()?.unwrap_or_default();
         std::str::from_utf8(bytes).map_err(|_| JuteError::Utf8)
     }
 
-    /// A `vector`, each element of which takes at least `element_bytes`; one that is absent is empty.
+    /// Reads a `vector` whose elements take at least `element_bytes` each. Null is read as empty.
     pub fn list<T>(
         &mut self,
         element_bytes: usize,
@@ -106,7 +102,6 @@ impl<'a> Reader<'a> {
 /// Appends fields to a buffer.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Writer {
-    /// What was written.
     pub bytes: Vec<u8>,
 }
 
@@ -116,7 +111,7 @@ impl Writer {
         Writer { bytes: vec![0; super::LENGTH_BYTES] }
     }
 
-    /// The frame, with its length in front.
+    /// Fills in the length prefix and returns the frame.
     pub fn into_frame(mut self) -> Vec<u8> {
         let length = Self::as_length(self.bytes.len() - super::LENGTH_BYTES);
         self.bytes[..super::LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
@@ -124,10 +119,9 @@ impl Writer {
     }
 
     fn as_length(length: usize) -> i32 {
-        i32::try_from(length).expect("nothing that is written has 2 GiB")
+        i32::try_from(length).expect("a message is smaller than 2 GiB")
     }
 
-    /// A boolean.
     pub fn bool(&mut self, value: bool) {
         self.bytes.push(u8::from(value));
     }

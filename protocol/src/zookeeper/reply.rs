@@ -1,4 +1,4 @@
-//! Answers, and what stands in front of them and of events.
+//! ZooKeeper responses, and the header of responses and watch events.
 
 use std::borrow::Cow;
 
@@ -7,29 +7,28 @@ use super::jute::{JuteError, Reader, Writer};
 use super::request::{OpCode, read_parts, write_part_head, write_parts_end};
 use super::types::{Acl, ErrorCode, Stat};
 
-/// The answer to the first request. It has no header.
+/// The response to a connect request. It has no header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectResponse<'a> {
-    /// The timeout that the server grants; 0 if the session is over.
+    /// The negotiated session timeout; 0 if the session has expired.
     pub timeout_ms: i32,
-    /// The session; 0 if it is over.
+    /// 0 if the session has expired.
     pub session_id: i64,
-    /// What proves that it is the client's own.
+    /// The password that the client needs to resume the session.
     pub password: &'a [u8],
-    /// Whether the server takes no writes; absent for clients that have not sent such a byte either.
+    /// Whether the server is read-only. `None` if the client's request omitted this field.
     pub read_only: Option<bool>,
 }
 
-/// Bytes of a session's password.
+/// The length of a session password.
 pub const PASSWORD_BYTES: usize = 16;
 
 impl<'a> ConnectResponse<'a> {
-    /// Says that the session is over.
+    /// The response for an expired session.
     pub fn expired(read_only: Option<bool>) -> Self {
         ConnectResponse { timeout_ms: 0, session_id: 0, password: &[0; PASSWORD_BYTES], read_only }
     }
 
-    /// Reads it.
     pub fn read(reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         let _protocol_version = reader.i32()?;
         Ok(ConnectResponse {
@@ -40,7 +39,6 @@ impl<'a> ConnectResponse<'a> {
         })
     }
 
-    /// Writes it.
     pub fn write(&self, writer: &mut Writer) {
         writer.i32(0);
         writer.i32(self.timeout_ms);
@@ -52,24 +50,22 @@ impl<'a> ConnectResponse<'a> {
     }
 }
 
-/// What stands in front of every answer but the first, and of events.
+/// The header of watch events and of all responses except the connect response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyHeader {
-    /// That of the request; see also [`super::xid`].
+    /// The request's xid, or a reserved one from [`super::xid`].
     pub xid: i32,
-    /// How far the tree was.
+    /// The latest zxid of the tree.
     pub zxid: i64,
-    /// What has gone wrong. Then there is no body.
+    /// If this is not OK, the response has no body.
     pub error: ErrorCode,
 }
 
 impl ReplyHeader {
-    /// Reads it.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, JuteError> {
         Ok(ReplyHeader { xid: reader.i32()?, zxid: reader.i64()?, error: ErrorCode(reader.i32()?) })
     }
 
-    /// Writes it.
     pub fn write(self, writer: &mut Writer) {
         writer.i32(self.xid);
         writer.i64(self.zxid);
@@ -77,14 +73,13 @@ impl ReplyHeader {
     }
 }
 
-/// The body of an answer.
+/// The body of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply<'a> {
-    /// None.
     Nothing,
-    /// A path: of `create` and `sync`.
+    /// The path returned by `create` and `sync`.
     Path(Cow<'a, str>),
-    /// Where a node was created, and its stat.
+    /// The path and stat of a created node.
     Created(Cow<'a, str>, Stat),
     /// A node's stat.
     Stat(Stat),
@@ -98,34 +93,32 @@ pub enum Reply<'a> {
     Children(Vec<Cow<'a, str>>, Stat),
     /// A number of nodes.
     Count(i32),
-    /// Schemes and names of the client.
+    /// The client's identities, as pairs of scheme and name.
     Identities(Vec<(Cow<'a, str>, Cow<'a, str>)>),
-    /// An error where the header has none.
+    /// An error code in the body, as in the response to `addWatch`.
     Error(ErrorCode),
-    /// What has become of each part of a transaction.
+    /// The result of each operation of a `multi` or `multiRead`.
     Multi(Vec<OpResult<'a>>),
     /// A node's kind and its sequence counter.
     Description(NodeKind, i32),
 }
 
-/// What has become of a part of a transaction, or of a list of reads.
+/// The result of one operation of a `multi` or `multiRead`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpResult<'a> {
-    /// Created: the path.
+    /// The path of the created node.
     Create(Cow<'a, str>),
-    /// Created: path and stat.
+    /// The path and stat of the created node.
     Create2(Cow<'a, str>, Stat),
-    /// Deleted.
     Delete,
-    /// Changed.
     SetData(Stat),
-    /// The version is right.
+    /// The version matched.
     Check,
     /// Names of children.
     Children(Vec<Cow<'a, str>>),
     /// Data and stat.
     Data(Option<Cow<'a, [u8]>>, Stat),
-    /// It has failed, or could not succeed because another one has failed.
+    /// The operation failed, or was not applied because another one failed.
     Error(ErrorCode),
 }
 
@@ -183,7 +176,7 @@ impl<'a> OpResult<'a> {
 }
 
 impl<'a> Reply<'a> {
-    /// Reads the body of an answer without an error to a request of this kind.
+    /// Decodes the body of a successful response to a request with the opcode `kind`.
     pub fn read(kind: i32, reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         Ok(match kind {
             OpCode::CREATE | OpCode::SYNC => Reply::Path(reader.string()?.into()),

@@ -1,4 +1,5 @@
-//! Requests: the first one, which opens a session or takes one up again, and all others, which have a [`RequestHeader`].
+//! ZooKeeper requests: the connect request, which opens or resumes a session, and all others, which have a
+//! [`RequestHeader`].
 
 use super::copy::NodeCopy;
 use super::jute::{JuteError, Reader, Writer};
@@ -7,20 +8,20 @@ use super::types::Acl;
 /// The first request of a connection. It has no header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectRequest<'a> {
-    /// The greatest zxid that the client has heard of.
+    /// The highest zxid that the client has seen.
     pub last_zxid_seen: i64,
-    /// The timeout that it asks for.
+    /// The requested session timeout.
     pub timeout_ms: i32,
-    /// The session that it takes up again; 0: a new one.
+    /// The session to resume, or 0 for a new one.
     pub session_id: i64,
-    /// What proves that the session is its own.
+    /// The password of the session to resume.
     pub password: &'a [u8],
-    /// Whether a server without a majority is enough. Clients before 3.4 do not say, and must not be answered with such a byte.
+    /// Whether the client accepts a read-only server without a quorum. Clients before 3.4 omit this field,
+    /// and the response must then omit it too.
     pub read_only: Option<bool>,
 }
 
 impl<'a> ConnectRequest<'a> {
-    /// Reads it.
     pub fn read(reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         let _protocol_version = reader.i32()?;
         Ok(ConnectRequest {
@@ -32,7 +33,6 @@ impl<'a> ConnectRequest<'a> {
         })
     }
 
-    /// Writes it.
     pub fn write(&self, writer: &mut Writer) {
         writer.i32(0);
         writer.i64(self.last_zxid_seen);
@@ -45,33 +45,31 @@ impl<'a> ConnectRequest<'a> {
     }
 }
 
-/// What stands in front of every request but the first.
+/// The header of every request except the connect request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The answer has the same number.
+    /// The correlation id, which the response echoes.
     pub xid: i32,
-    /// What is asked for: see [`OpCode`].
+    /// The request type: an [`OpCode`].
     pub kind: i32,
 }
 
 impl RequestHeader {
-    /// Reads it.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, JuteError> {
         Ok(RequestHeader { xid: reader.i32()?, kind: reader.i32()? })
     }
 
-    /// Writes it.
     pub fn write(self, writer: &mut Writer) {
         writer.i32(self.xid);
         writer.i32(self.kind);
     }
 }
 
-/// The numbers of the kinds of requests (`ZooDefs.OpCode`).
+/// Request type codes (`ZooDefs.OpCode`).
 #[derive(Debug)]
 pub struct OpCode;
 
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 impl OpCode {
     pub const ERROR: i32 = -1;
     pub const CLOSE: i32 = -11;
@@ -108,161 +106,142 @@ impl OpCode {
     pub const RESTORE_NODE: i32 = 10_001;
 }
 
-/// Something that can be a request by itself, or a part of a transaction.
+/// An operation, sent as a standalone request or as part of a `multi` or `multiRead`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op<'a> {
     /// Create a node.
     Create {
-        /// Which of the four kinds of requests it is: they are answered differently.
+        /// One of the four create opcodes, whose responses differ.
         kind: i32,
-        /// Where; with a number behind it if the flags say so.
+        /// For a sequential node, the server appends a sequence number.
         path: &'a str,
-        /// Its data; absent and empty are two things.
+        /// Null and empty data are distinct.
         data: Option<&'a [u8]>,
-        /// Who may do what.
         acl: Vec<Acl<'a>>,
-        /// What kind of node: see [`super::CreateMode`].
+        /// The encoded [`super::CreateMode`].
         flags: i32,
-        /// How long it lives without a change, if it does not live for ever.
+        /// For a TTL node, how long it may stay unmodified before it expires.
         ttl_ms: Option<i64>,
     },
     /// Delete a node.
     Delete {
-        /// Which.
         path: &'a str,
-        /// Its version; -1: any.
+        /// The expected version, or -1 for any.
         version: i32,
     },
     /// Change a node's data.
     SetData {
-        /// Which.
         path: &'a str,
-        /// What to.
         data: Option<&'a [u8]>,
-        /// Its version; -1: any.
+        /// The expected version, or -1 for any.
         version: i32,
     },
-    /// Fail if the node has another version.
+    /// Fail unless the node has the expected version.
     Check {
-        /// Which.
         path: &'a str,
-        /// Its version; -1: any.
+        /// The expected version, or -1 for any.
         version: i32,
     },
-    /// A node's children, in a list of reads.
+    /// List a node's children, in a `multiRead`.
     GetChildren {
-        /// Which.
         path: &'a str,
     },
-    /// A node's data, in a list of reads.
+    /// Read a node's data, in a `multiRead`.
     GetData {
-        /// Which.
         path: &'a str,
     },
 }
 
-/// What a client asks for after its session has begun.
+/// The body of a request in an established session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request<'a> {
     /// A single [`Op`] that writes.
     Op(Op<'a>),
-    /// Several that are done together or not at all.
+    /// Several operations that are applied atomically.
     Multi(Vec<Op<'a>>),
-    /// Several reads of one moment.
+    /// Several reads from one consistent state.
     MultiRead(Vec<Op<'a>>),
-    /// Whether there is a node.
+    /// Check whether a node exists.
     Exists {
-        /// Which.
         path: &'a str,
-        /// Whether to tell of the next change.
+        /// Whether to set a one-time watch.
         watch: bool,
     },
-    /// A node's data.
+    /// Read a node's data.
     GetData {
-        /// Which.
         path: &'a str,
-        /// Whether to tell of the next change.
+        /// Whether to set a one-time watch.
         watch: bool,
     },
-    /// A node's children.
+    /// List a node's children.
     GetChildren {
-        /// Which.
         path: &'a str,
-        /// Whether to tell of the next change.
+        /// Whether to set a one-time watch.
         watch: bool,
-        /// Whether the node's stat is asked for, too.
+        /// Whether to also return the node's stat (`getChildren2`).
         with_stat: bool,
     },
-    /// Who may do what.
+    /// Read a node's ACL.
     GetAcl {
-        /// With which node.
         path: &'a str,
     },
-    /// Change that.
+    /// Replace a node's ACL.
     SetAcl {
-        /// Of which node.
         path: &'a str,
-        /// What to.
         acl: Vec<Acl<'a>>,
-        /// The version of its ACL; -1: any.
+        /// The expected ACL version, or -1 for any.
         version: i32,
     },
-    /// Hear everything that was committed before.
+    /// Wait until all earlier committed writes are visible.
     Sync {
-        /// Of which node: all the same.
+        /// Echoed in the response. The sync covers the whole tree.
         path: &'a str,
     },
-    /// Still there.
+    /// A session heartbeat.
     Ping,
-    /// The session is over.
+    /// Close the session.
     Close,
-    /// Credentials.
+    /// Authenticate with the credentials of a scheme.
     Auth {
-        /// Their kind.
         scheme: &'a str,
-        /// What they say.
         credentials: &'a [u8],
     },
-    /// Watches of the former connection.
+    /// Restore watches after a reconnect.
     SetWatches {
-        /// What the client has heard last.
+        /// The last zxid that the client has seen.
         relative_zxid: i64,
-        /// Those on data, on nodes that were not there, on children, persistent ones, recursive ones.
+        /// The paths of the data, exist, child, persistent and persistent recursive watches.
         paths: [Vec<&'a str>; 5],
     },
-    /// A watch that lasts.
+    /// Add a persistent watch.
     AddWatch {
-        /// On which node.
         path: &'a str,
-        /// Its kind: see [`super::WatchMode`].
+        /// The encoded [`super::WatchMode`].
         mode: i32,
     },
-    /// Whether there is a watch, or away with it.
+    /// `checkWatches` or `removeWatches`.
     Watches {
-        /// On which node.
         path: &'a str,
-        /// Which: see [`super::WatcherKind`].
+        /// The encoded [`super::WatcherKind`].
         kind: i32,
-        /// Whether it is removed.
+        /// True for `removeWatches`.
         removes: bool,
     },
-    /// The session's ephemeral nodes.
+    /// List the session's ephemeral nodes.
     GetEphemerals {
-        /// What their paths begin with.
+        /// Only paths with this prefix are returned.
         prefix: &'a str,
     },
-    /// How many nodes are below a node.
+    /// Count a node's descendants (`getAllChildrenNumber`).
     CountDescendants {
-        /// Which.
         path: &'a str,
     },
-    /// Who the client is.
+    /// List the client's authenticated identities.
     WhoAmI,
-    /// Other members of the ensemble.
+    /// Change the membership of the ensemble.
     Reconfig,
-    /// What a node's stat does not show; see [`super::copy`].
+    /// Read the metadata that a node's stat lacks; see [`super::copy`].
     DescribeNode {
-        /// Its path.
         path: &'a str,
     },
     /// Create or replace a node with given metadata; see [`super::copy`].
@@ -270,7 +249,7 @@ pub enum Request<'a> {
 }
 
 impl<'a> Op<'a> {
-    /// The number of its kind.
+    /// The operation's opcode.
     pub fn kind(&self) -> i32 {
         match self {
             Op::Create { kind, .. } => *kind,
@@ -282,7 +261,7 @@ impl<'a> Op<'a> {
         }
     }
 
-    /// The node that it is about.
+    /// The path of the target node.
     pub fn path(&self) -> &'a str {
         match self {
             Op::Create { path, .. }
@@ -329,13 +308,14 @@ impl<'a> Op<'a> {
                 writer.buffer(*data);
                 writer.i32(*version);
             }
-            // Nobody is told of changes: that is no part of a transaction.
+            // The watch flag. Reads in a `multiRead` set no watches.
             Op::GetChildren { .. } | Op::GetData { .. } => writer.bool(false),
         }
     }
 }
 
-/// Reads what stands between the heads of a transaction, up to the one that says that it is done.
+/// Decodes the operations or results of a `multi`, each after its `MultiHeader`, up to the header with the
+/// done flag.
 pub(super) fn read_parts<'a, T>(
     reader: &mut Reader<'a>,
     mut part: impl FnMut(i32, &mut Reader<'a>) -> Result<T, JuteError>,
@@ -350,14 +330,14 @@ pub(super) fn read_parts<'a, T>(
     }
 }
 
-/// The head of a part of a transaction.
+/// Writes the `MultiHeader` of one operation or result.
 pub(super) fn write_part_head(writer: &mut Writer, kind: i32, error: i32) {
     writer.i32(kind);
     writer.bool(false);
     writer.i32(error);
 }
 
-/// What stands behind the last part of a transaction.
+/// Writes the `MultiHeader` that terminates a `multi`.
 pub(super) fn write_parts_end(writer: &mut Writer) {
     writer.i32(-1);
     writer.bool(true);
@@ -365,7 +345,8 @@ pub(super) fn write_parts_end(writer: &mut Writer) {
 }
 
 impl<'a> Request<'a> {
-    /// Reads the body of a request. A kind that is not known is [`JuteError::Kind`]: it is answered with Unimplemented, all other errors close the connection.
+    /// Decodes the body of a request. An unknown opcode is [`JuteError::Kind`], which gets an Unimplemented
+    /// response; all other errors close the connection.
     pub fn read(kind: i32, reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         Ok(match kind {
             OpCode::MULTI => Request::Multi(read_parts(reader, Op::read)?),
@@ -423,7 +404,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The path that it is about; of a `multi`, the first one.
+    /// The target path, if any. For a `multi`, that of its first operation.
     pub fn path(&self) -> Option<&'a str> {
         Some(match self {
             Request::Op(op) => op.path(),
@@ -443,7 +424,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The number of its kind.
+    /// The request's opcode.
     pub fn kind(&self) -> i32 {
         match self {
             Request::Op(op) => op.kind(),

@@ -1,49 +1,48 @@
-//! What requests and answers have in common.
+//! Types shared by ZooKeeper requests and responses.
 
 use std::borrow::Cow;
 
 use super::jute::{JuteError, Reader, Writer};
 
-/// What a client is told when something fails (`KeeperException.Code`).
+/// A ZooKeeper error code (`KeeperException.Code`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ErrorCode(pub i32);
 
 impl ErrorCode {
-    /// All is well.
     pub const OK: ErrorCode = ErrorCode(0);
-    /// In a transaction: the operation was all right, but one before it was not.
+    /// In a `multi`: the operation was not applied because an earlier one failed.
     pub const RUNTIME_INCONSISTENCY: ErrorCode = ErrorCode(-2);
-    /// The request cannot be read.
+    /// The request cannot be decoded.
     pub const MARSHALLING_ERROR: ErrorCode = ErrorCode(-5);
-    /// The server does not do this.
+    /// The server does not support the operation.
     pub const UNIMPLEMENTED: ErrorCode = ErrorCode(-6);
-    /// The request makes no sense.
+    /// The request has invalid arguments.
     pub const BAD_ARGUMENTS: ErrorCode = ErrorCode(-8);
-    /// `reconfig` is not possible.
+    /// `reconfig` is disabled.
     pub const RECONFIG_DISABLED: ErrorCode = ErrorCode(-123);
     /// There is no such node.
     pub const NO_NODE: ErrorCode = ErrorCode(-101);
-    /// The client may not do this.
+    /// The client is not authorized.
     pub const NO_AUTH: ErrorCode = ErrorCode(-102);
-    /// The node has another version than the request says.
+    /// The node's version differs from the expected one.
     pub const BAD_VERSION: ErrorCode = ErrorCode(-103);
-    /// An ephemeral node has no children.
+    /// An ephemeral node cannot have children.
     pub const NO_CHILDREN_FOR_EPHEMERALS: ErrorCode = ErrorCode(-108);
-    /// There is such a node already.
+    /// The node already exists.
     pub const NODE_EXISTS: ErrorCode = ErrorCode(-110);
     /// The node has children.
     pub const NOT_EMPTY: ErrorCode = ErrorCode(-111);
-    /// The session is over.
+    /// The session has expired.
     pub const SESSION_EXPIRED: ErrorCode = ErrorCode(-112);
-    /// An ACL is empty, or has an entry that means nobody.
+    /// An ACL is empty, or has an entry with an invalid identity.
     pub const INVALID_ACL: ErrorCode = ErrorCode(-114);
-    /// The credentials are wrong, or of an unknown kind.
+    /// The credentials are invalid, or their scheme is unknown.
     pub const AUTH_FAILED: ErrorCode = ErrorCode(-115);
     /// The server requires SASL authentication.
     pub const SASL_REQUIRED: ErrorCode = ErrorCode(-124);
     /// There is no such watch.
     pub const NO_WATCHER: ErrorCode = ErrorCode(-121);
-    /// A quota does not allow it.
+    /// The operation would exceed a quota.
     pub const QUOTA_EXCEEDED: ErrorCode = ErrorCode(-125);
 
     /// The name that ZooKeeper's documentation and logs use.
@@ -72,38 +71,36 @@ impl ErrorCode {
     }
 }
 
-/// What the server tells of a node beside its data.
+/// The metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stat {
     /// The zxid that created the node.
     pub czxid: i64,
-    /// The zxid that changed its data last.
+    /// The zxid of the last change to its data.
     pub mzxid: i64,
-    /// When it was created, ms since 1970.
+    /// The creation time, in ms since the epoch.
     pub ctime: i64,
-    /// When its data were changed last, ms since 1970.
+    /// The time of the last change to its data, in ms since the epoch.
     pub mtime: i64,
-    /// How often its data were changed.
+    /// The number of changes to its data.
     pub version: i32,
-    /// How often its children were changed.
+    /// The number of changes to its children.
     pub cversion: i32,
-    /// How often its ACL was changed.
+    /// The number of changes to its ACL.
     pub aversion: i32,
-    /// The session that it ends with; 0 if there is none.
+    /// The id of the session that owns an ephemeral node; otherwise 0.
     pub ephemeral_owner: i64,
-    /// Bytes of its data.
+    /// The size of its data in bytes.
     pub data_length: i32,
-    /// How many children it has.
     pub num_children: i32,
-    /// The zxid that changed its children last.
+    /// The zxid of the last change to its children.
     pub pzxid: i64,
 }
 
 impl Stat {
-    /// Bytes that it takes.
+    /// The encoded size.
     pub const BYTES: usize = 68;
 
-    /// Reads it.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, JuteError> {
         Ok(Stat {
             czxid: reader.i64()?,
@@ -120,7 +117,6 @@ impl Stat {
         })
     }
 
-    /// Writes it.
     pub fn write(&self, writer: &mut Writer) {
         writer.i64(self.czxid);
         writer.i64(self.mzxid);
@@ -136,7 +132,7 @@ impl Stat {
     }
 }
 
-/// What one may do with a node, as bits of an [`Acl`].
+/// The permission bits of a node's [`Acl`].
 pub mod permission {
     /// Read its data, list its children.
     pub const READ: i32 = 1;
@@ -148,30 +144,28 @@ pub mod permission {
     pub const DELETE: i32 = 8;
     /// Change its ACL.
     pub const ADMIN: i32 = 16;
-    /// All of it.
     pub const ALL: i32 = 31;
 }
 
 /// An entry of an access control list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl<'a> {
-    /// What is allowed: bits of [`permission`].
+    /// A bit set of [`permission`] values.
     pub permissions: i32,
-    /// How `id` is to be read: `world`, `auth`, `digest`, `ip`.
+    /// The scheme that interprets `id`: `world`, `auth`, `digest`, `ip`.
     pub scheme: Cow<'a, str>,
-    /// Who is meant.
+    /// The identity that is granted the permissions.
     pub id: Cow<'a, str>,
 }
 
 impl<'a> Acl<'a> {
-    /// Bytes that it takes at least.
+    /// The minimum encoded size.
     const BYTES_MIN: usize = 12;
 
-    /// Everybody may do everything.
+    /// Grants all permissions to everyone.
     pub const OPEN: Acl<'static> =
         Acl { permissions: permission::ALL, scheme: Cow::Borrowed("world"), id: Cow::Borrowed("anyone") };
 
-    /// Reads a list of them.
     pub fn read_list(reader: &mut Reader<'a>) -> Result<Vec<Self>, JuteError> {
         reader.list(Self::BYTES_MIN, |reader| {
             Ok(Acl {
@@ -182,7 +176,6 @@ impl<'a> Acl<'a> {
         })
     }
 
-    /// Writes a list of them.
     pub fn write_list(list: &[Self], writer: &mut Writer) {
         writer.list(list.iter(), |writer, entry| {
             writer.i32(entry.permissions);
@@ -191,7 +184,7 @@ impl<'a> Acl<'a> {
         });
     }
 
-    /// The same, without a hold on the request that it came with.
+    /// Copies the fields that borrow from the request.
     pub fn into_owned(self) -> Acl<'static> {
         Acl {
             permissions: self.permissions,
@@ -201,30 +194,27 @@ impl<'a> Acl<'a> {
     }
 }
 
-/// What kind of node is created.
+/// The type of node to create. The server appends a sequence number to the name of a sequential node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreateMode {
-    /// It stays.
+    /// Exists until it is explicitly deleted.
     Persistent {
-        /// Its name gets a number.
         is_sequential: bool,
     },
-    /// It ends with its session.
+    /// Deleted when its session ends.
     Ephemeral {
-        /// Its name gets a number.
         is_sequential: bool,
     },
-    /// It is removed some time after its last child.
+    /// Deleted some time after its last child is deleted.
     Container,
-    /// It is removed when it was not changed for so long and has no children.
+    /// Deleted when it has no children and has not been modified within its TTL.
     TimeToLive {
-        /// Its name gets a number.
         is_sequential: bool,
     },
 }
 
 impl CreateMode {
-    /// What the flags of a request say.
+    /// Decodes the flags of a create request.
     pub fn from_flags(flags: i32) -> Option<Self> {
         Some(match flags {
             0 => CreateMode::Persistent { is_sequential: false },
@@ -248,7 +238,7 @@ impl CreateMode {
         }
     }
 
-    /// Whether the name gets a number.
+    /// Whether the server appends a sequence number to the name.
     pub fn is_sequential(self) -> bool {
         match self {
             CreateMode::Container => false,
@@ -259,34 +249,28 @@ impl CreateMode {
     }
 }
 
-/// What has happened to a node.
+/// The type of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i32)]
 pub enum EventKind {
-    /// It exists now.
     Created = 1,
-    /// It is gone.
     Deleted = 2,
-    /// It has other data.
     DataChanged = 3,
-    /// It has other children.
     ChildrenChanged = 4,
 }
 
-/// What a watch tells its client.
+/// A watch event.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Event<'a> {
-    /// What has happened.
     pub kind: EventKind,
-    /// To which node.
     pub path: Cow<'a, str>,
 }
 
 impl<'a> Event<'a> {
-    /// The state of the connection that events name: SyncConnected.
+    /// The connection state in every event: SyncConnected.
     const STATE: i32 = 3;
 
-    /// Reads the body of an event; a kind that is not known is an error.
+    /// Decodes the body of an event. An unknown event type is an error.
     pub fn read(reader: &mut Reader<'a>) -> Result<Self, JuteError> {
         let kind = match reader.i32()? {
             1 => EventKind::Created,
@@ -307,18 +291,18 @@ impl<'a> Event<'a> {
     }
 }
 
-/// How a watch of `addWatch` lasts.
+/// The mode of an `addWatch` request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i32)]
 pub enum WatchMode {
-    /// On the node and its list of children, until it is removed.
+    /// Watches the node and its list of children until the watch is removed.
     Persistent = 0,
-    /// On the node and everything below it, until it is removed.
+    /// Watches the node and all its descendants until the watch is removed.
     PersistentRecursive = 1,
 }
 
 impl WatchMode {
-    /// What the number in a request means.
+    /// Decodes the wire value.
     pub fn from_number(number: i32) -> Option<Self> {
         [WatchMode::Persistent, WatchMode::PersistentRecursive]
             .into_iter()
@@ -326,24 +310,23 @@ impl WatchMode {
     }
 }
 
-/// Which watches are looked for, or removed.
+/// The type of watches to check or remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i32)]
 pub enum WatcherKind {
-    /// Those of `getChildren`.
+    /// Watches set by `getChildren`.
     Children = 1,
-    /// Those of `getData` and `exists`.
+    /// Watches set by `getData` and `exists`.
     Data = 2,
-    /// All.
     Any = 3,
-    /// Those of `addWatch` on one node.
+    /// Non-recursive watches set by `addWatch`.
     Persistent = 4,
-    /// Those of `addWatch` on a node and everything below it.
+    /// Recursive watches set by `addWatch`.
     PersistentRecursive = 5,
 }
 
 impl WatcherKind {
-    /// What the number in a request means.
+    /// Decodes the wire value.
     pub fn from_number(number: i32) -> Option<Self> {
         use WatcherKind::{Any, Children, Data, Persistent, PersistentRecursive};
         [Children, Data, Any, Persistent, PersistentRecursive].into_iter().find(|kind| *kind as i32 == number)

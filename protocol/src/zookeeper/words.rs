@@ -1,4 +1,4 @@
-//! The four-letter words that operators and health checks send to the same port, without a length in front.
+//! The four-letter words that operators and health checks send to the client port, without a length prefix.
 
 macro_rules! words {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)*) => {
@@ -9,7 +9,7 @@ macro_rules! words {
         }
 
         impl Word {
-            /// All of them, by their text.
+            /// All words, in alphabetical order.
             pub const ALL: &[Word] = &[$(Word::$name),*];
 
             /// The word as it is sent.
@@ -23,46 +23,47 @@ macro_rules! words {
 }
 
 words! {
-    /// The settings.
+    /// Prints the configuration.
     Conf = "conf",
-    /// The connections, one a line.
+    /// Lists the connections, one per line.
     Cons = "cons",
-    /// Forgets what was counted of the connections.
+    /// Resets the connection statistics.
     Crst = "crst",
-    /// Bytes on disk.
+    /// Prints the size on disk.
     Dirs = "dirs",
-    /// Sessions and their ephemeral nodes.
+    /// Lists sessions and their ephemeral nodes.
     Dump = "dump",
-    /// The process's surroundings.
+    /// Prints the server's environment.
     Envi = "envi",
-    /// The trace mask.
+    /// Prints the trace mask.
     Gtmk = "gtmk",
-    /// Recent digests of the tree.
+    /// Lists recent digests of the tree.
     Hash = "hash",
-    /// Whether the server takes writes.
+    /// Reports whether the server is read-only.
     Isro = "isro",
-    /// Figures, one a line, for monitoring.
+    /// Lists metrics for monitoring, one per line.
     Mntr = "mntr",
-    /// Whether it is there.
+    /// A liveness check.
     Ruok = "ruok",
-    /// Forgets what was counted of the server.
+    /// Resets the server statistics.
     Srst = "srst",
-    /// The server, without its connections.
+    /// Prints the server statistics.
     Srvr = "srvr",
-    /// The server and its connections.
+    /// Prints the server statistics and the connections.
     Stat = "stat",
     /// Sets the trace mask.
     Stmk = "stmk",
-    /// Watches by session.
+    /// Lists watches by session.
     Wchc = "wchc",
-    /// Watches by path.
+    /// Lists watches by path.
     Wchp = "wchp",
-    /// How many watches there are.
+    /// Prints the number of watches.
     Wchs = "wchs",
 }
 
 impl Word {
-    /// The word that a connection begins with. Read as a length, each of them is above a billion, so no frame begins like this.
+    /// Parses the first four bytes of a connection. As a length prefix, every word would exceed a billion, so
+    /// none is confused with a frame.
     pub fn parse(bytes: [u8; 4]) -> Option<Word> {
         Self::ALL.iter().copied().find(|word| word.text().as_bytes() == bytes)
     }

@@ -1,7 +1,8 @@
-//! Every message, in every version that both know, against another implementation, the crate `kafka-protocol`.
+//! Differential tests of every message against the `kafka-protocol` crate (the oracle), in all versions that
+//! both support.
 //!
-//! A random value encoded by us must be read by the other side to its end, be written by it in the same bytes, and be
-//! read from those by us as the same value.
+//! The oracle must fully decode each random value that we encode, and re-encode it to the same bytes, which
+//! must decode to the original value.
 
 use crate::gen_values::{Gen, Generate};
 use bytes::{Bytes, BytesMut};
@@ -15,11 +16,13 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 /// Random values per message and version.
 const VALUES: u64 = 40;
 
-/// Tagged fields that are not ignorable: like Kafka we refuse to drop them in older versions, the other side drops them.
+/// Non-ignorable tagged fields. Like Kafka, we fail to encode them in older versions, whereas the oracle
+/// drops them.
 const DROPPED_BY_ORACLE: &[&str] =
     &["replica_state", "diverging_epoch", "current_leader", "snapshot_id", "node_endpoints"];
 
-/// Expands to its block unless the oracle, which knows Kafka 4.1 without streams groups, lacks the message.
+/// Expands to its block unless the oracle, which implements Kafka 4.1 without streams groups, lacks the
+/// message.
 macro_rules! if_in_oracle {
     (group_log $body:block) => {};
     (remote_log $body:block) => {};
@@ -100,7 +103,7 @@ macro_rules! oracles {
                     let message = ours::$module::$message::decode(&mut Decoder::new(&bytes), from).expect("ours");
                     let ours = match message.encode(&mut e, to) {
                         Ok(()) => Some(e.finish_contiguous()),
-                        // They write a null that the other side could not read.
+                        // The oracle encodes a null that a peer could not decode.
                         Err(EncodeError::UnexpectedNull { .. }) => continue,
                         Err(EncodeError::FieldNotInVersion { field, .. }) if DROPPED_BY_ORACLE.contains(&field) => {
                             continue;
@@ -125,7 +128,7 @@ macro_rules! oracles {
                         stringify!($message)));
                 assert_eq!(bytes, rewritten, "{} v{version} seed {seed}\n{value:?}", stringify!($message));
                 let mut d = Decoder::new(&rewritten);
-                let read = ours::$module::$message::decode(&mut d, version).expect("what they wrote");
+                let read = ours::$module::$message::decode(&mut d, version).expect("the oracle's output is valid");
                 assert_eq!(read, value, "{} v{version} seed {seed}", stringify!($message));
                 d.finish().expect("nothing left");
             }
@@ -145,16 +148,16 @@ fn encode<'a, M: Message<'a>>(value: &M, version: i16) -> Bytes {
     e.finish_contiguous()
 }
 
-/// Lets the other side read and write the message.
+/// Decodes and re-encodes a message with the oracle.
 fn rewrite<M: Decodable + Encodable>(bytes: &Bytes, version: i16) -> Result<Bytes, String> {
     let mut input = bytes.clone();
     let message =
-        M::decode(&mut input, version).map_err(|problem| format!("they cannot read it: {problem}"))?;
+        M::decode(&mut input, version).map_err(|problem| format!("the oracle cannot decode it: {problem}"))?;
     if !input.is_empty() {
-        return Err(format!("they left {} bytes", input.len()));
+        return Err(format!("the oracle left {} bytes", input.len()));
     }
     let mut output = BytesMut::new();
-    message.encode(&mut output, version).map_err(|problem| format!("they cannot write it: {problem}"))?;
+    message.encode(&mut output, version).map_err(|problem| format!("the oracle cannot encode it: {problem}"))?;
     Ok(output.freeze())
 }
 
@@ -185,7 +188,8 @@ fn no_api_of_the_oracle_is_forgotten() {
         match ours.codec_versions() {
             Some(versions) => {
                 let known = theirs.valid_versions();
-                // The oracle has left out what Kafka 4 removed (KIP-896); the golden frames have some of that.
+                // The oracle omits the versions that Kafka 4 removed (KIP-896); the golden frames cover some
+                // of them.
                 assert!(*versions.start() <= known.min, "{ours}: {versions:?} begins after {}", known.min);
                 assert!(
                     *versions.end() >= known.max,
@@ -198,7 +202,7 @@ fn no_api_of_the_oracle_is_forgotten() {
     }
 }
 
-/// APIs between Kafka's nodes, whose messages we do not speak.
+/// Kafka's inter-node APIs, whose messages are not implemented.
 const NAME_ONLY: &[ApiKey] = &[
     ApiKey::Vote,
     ApiKey::BeginQuorumEpoch,

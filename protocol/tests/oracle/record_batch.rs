@@ -1,4 +1,5 @@
-//! Our batches read by another implementation, and its batches read by ours, for every codec.
+//! Differential tests of record batches against the `kafka-protocol` crate (the oracle), in both directions
+//! and for every codec.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::{
@@ -20,7 +21,7 @@ use protocol::{
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// A record as the tests think of it; headers without repeated names, which the other implementation cannot hold.
+/// A test record. Header names are unique, because the oracle cannot represent duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Sample {
     timestamp: i64,

@@ -1,4 +1,4 @@
-//! The codecs with valid and invalid input. The fuzz targets share `../support`.
+//! Tests of the codecs with valid and invalid input. The fuzz targets share `../support`.
 
 #[path = "../support/counting_allocator.rs"]
 mod counting_allocator;

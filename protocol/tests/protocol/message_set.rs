@@ -1,4 +1,4 @@
-//! Records of clients before Kafka 0.11: from message sets to batches, and back.
+//! Tests of up- and down-conversion between record batches and the message sets of clients before Kafka 0.11.
 
 use crate::counting_allocator::peak_of;
 use crate::exercise_message_set::exercise_message_set;
@@ -25,7 +25,7 @@ const OLD_CODECS: [Compression; 4] =
 /// Offset, timestamp, key and value.
 type Row = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>);
 
-/// What kafka-python 2.2 writes for the records of `python_rows`, by magic and codec.
+/// The records of `python_rows` as kafka-python 2.2 encodes them, by magic and codec.
 const WRITTEN_BY_KAFKA_PYTHON: [(Magic, &str); 8] = [
     (
         Magic::V0,
@@ -83,7 +83,7 @@ fn rows_of_batch(batch: &[u8]) -> Vec<Row> {
     records.map(|record| (record.offset, record.timestamp, owned(record.key), owned(record.value))).collect()
 }
 
-/// Reads a message set as old consumers do: wrappers are opened, and their offsets made absolute.
+/// Reads a message set as old consumers do: decompresses wrappers, and makes their inner offsets absolute.
 fn rows_of_set(message_set: &[u8]) -> Vec<Row> {
     let mut rows = Vec::new();
     let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
@@ -156,7 +156,7 @@ fn every_flipped_bit_of_a_message_set_is_detected() {
         for position in 8..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 1 << (position % 8);
-            // Offsets are the leader's to give, and no part of the checksum.
+            // The leader assigns offsets, so the CRC does not cover them.
             let is_offset = messages(&good).scan(0, |at, message| {
                 let start = *at;
                 *at += message.unwrap().size();

@@ -1,4 +1,4 @@
-//! Batches that are damaged, or made to hurt: an error each, without a panic and without large allocations.
+//! Corrupt and malicious batches. Each must yield an error, without a panic or a large allocation.
 
 use crate::counting_allocator::peak_of;
 use crate::exercise_batch::exercise_batch;
@@ -24,7 +24,7 @@ fn batch(codec: Compression) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// A batch around these bytes as its records; header and CRC are right.
+/// Wraps `payload` in a batch with a valid header and CRC.
 fn around(payload: &[u8], codec: Compression, record_count: i32) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default()).build().unwrap()[..HEADER].to_vec();
     batch.extend_from_slice(payload);
@@ -127,7 +127,8 @@ fn counts_below_one_are_refused() {
 
 #[test]
 fn fields_of_a_record_that_do_not_fit_are_named() {
-    // length, attributes, timestamp delta, offset delta, key length, value length, header count; zigzag: 1 is -1
+    // length, attributes, timestamp delta, offset delta, key length, value length, header count; zigzag: 1 is
+    // -1
     assert_eq!(fault_of(&[12, 0, 0, 0, 1, 1, 0], 2), RecordFault::Truncated);
     assert_eq!(fault_of(&[1, 0, 0, 0, 1, 1, 0], 1), RecordFault::Size);
     assert_eq!(fault_of(&[14, 0, 0, 0, 1, 1, 0], 1), RecordFault::Size);
@@ -161,7 +162,7 @@ fn iterating_finds_the_same_faults_as_validation() {
         let mut records = RecordIter::new(&batch, batch.payload());
         let errors = records.by_ref().take(10).filter(Result::is_err).count();
         assert_eq!(errors, 1, "{payload:?}");
-        assert!(records.next().is_none(), "nothing comes after an error");
+        assert!(records.next().is_none(), "iteration ends after an error");
     }
 }
 
@@ -173,7 +174,7 @@ fn a_decompression_bomb_is_stopped_at_the_limit_and_never_held_in_memory() {
         compress(codec, None, &vec![0; bomb_bytes], &mut payload).unwrap();
         let mut limits = ValidationLimits { max_message_bytes: usize::MAX, ..ValidationLimits::default() };
         limits.decompression = DecompressionLimit::bytes(4 << 20);
-        // A single sound record, so that only the limit can stop the walk.
+        // A single valid record, so that only the limit can stop validation.
         let value_bytes = bomb_bytes - 100;
         let mut record = varint(value_bytes + 9);
         record.extend([0, 0, 0, 1]);
@@ -187,7 +188,7 @@ fn a_decompression_bomb_is_stopped_at_the_limit_and_never_held_in_memory() {
         let stopped = matches!(result, Err(BatchError::Compression(CompressionError::TooLarge { .. })));
         assert!(stopped, "{codec}: {result:?}");
         limits.decompression = DecompressionLimit::bytes(bomb_bytes);
-        validate(&bytes, &limits, NOW_MS).expect("with room enough it is an honest batch");
+        validate(&bytes, &limits, NOW_MS).expect("the batch is valid under a higher limit");
         assert!(peak < 300 << 10, "{codec}: {peak} bytes");
 
         let (result, peak) = peak_of(|| decompress_bounded(codec, &payload, 1 << 20));
@@ -207,7 +208,8 @@ fn the_ratio_counts_only_beyond_the_free_bytes() {
 
 #[test]
 fn lengths_declared_by_compressed_data_allocate_nothing_by_themselves() {
-    // A raw snappy block that claims 4 GiB, a framed one that claims a chunk of 4 GiB and one of 1 GiB plain.
+    // Snappy cases: a raw block that declares 4 GiB, a chunk length of 4 GiB, and a chunk that declares 1 GiB
+    // of output.
     let raw = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
     let framed = |chunk: &[u8], length: u32| {
         let mut out = b"\x82SNAPPY\0\x00\x00\x00\x01\x00\x00\x00\x01".to_vec();

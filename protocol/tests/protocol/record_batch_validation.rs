@@ -1,4 +1,4 @@
-//! Which batches a leader takes, and what it answers about the others.
+//! Tests of batch validation: which batches a leader accepts, and the error codes for the others.
 
 use protocol::{
     ErrorCode,
@@ -368,7 +368,7 @@ fn recompressing_changes_nothing_but_the_codec() {
 
 #[test]
 fn recompressing_gives_a_batch_up_that_becomes_larger_than_it_may() {
-    // Compresses to next to nothing, and is more than is gathered before it is compressed anew.
+    // Highly compressible, and large enough for `recompress` to use streaming.
     let value = vec![7; 3 << 20];
     for from in [Compression::Gzip, Compression::Zstd] {
         let mut builder = BatchBuilder::new(BatchOptions { compression: from, ..BatchOptions::default() });

@@ -1,4 +1,4 @@
-//! Logins that are damaged, or made up: each message is read or refused, without a panic.
+//! Corrupt and random SASL messages. Each must be parsed or rejected without a panic.
 
 use std::sync::LazyLock;
 
@@ -9,12 +9,12 @@ use proptest::sample::Index;
 use protocol::sasl::scram::{Client, ITERATIONS_MIN, Mechanism, server_first};
 use protocol::sasl::{bearer, plain};
 
-/// Messages as clients send them. SCRAM takes its time, on purpose.
+/// Valid client messages, computed once because SCRAM is deliberately slow.
 static SOUND_MESSAGES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let mut client = Client::with_token(Mechanism::Sha256, "a,b=c", "secret", "nonce");
     let first = client.first();
     let last = client.answer(server_first("nonce2", b"salt", ITERATIONS_MIN).as_bytes());
-    let last = last.expect("a sound challenge");
+    let last = last.expect("a valid challenge");
     vec![first.into(), last.into(), plain::Login::message("user", "secret"), bearer::message("a.b.c")]
 });
 

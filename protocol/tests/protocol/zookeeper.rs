@@ -1,4 +1,5 @@
-//! ZooKeeper's protocol: the bytes that its own clients and servers send, everything read as it was written, and any bytes at all.
+//! Tests of the ZooKeeper codecs: golden bytes from ZooKeeper's clients and servers, round trips, and
+//! arbitrary input.
 
 use std::borrow::Cow;
 

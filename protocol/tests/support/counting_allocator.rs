@@ -1,4 +1,4 @@
-//! Counts the bytes that a thread holds, so that tests can say what something may cost.
+//! A global allocator that counts each thread's live bytes, so that tests can assert memory bounds.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -21,23 +21,24 @@ fn count(bytes: isize) {
     PEAK.set(PEAK.get().max(held));
 }
 
-// SAFETY: every call goes to the system's allocator as it is; the counters are plain cells without destructors.
+// SAFETY: every call is forwarded unchanged to the system allocator; the counters are plain cells without
+// destructors.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps `alloc`'s contract.
+        // SAFETY: the caller upholds `alloc`'s contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: the caller keeps `dealloc`'s contract.
+        // SAFETY: the caller upholds `dealloc`'s contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// Runs `work` and says how many bytes more than before this thread held at the peak (of Rust's allocations: not what a
-/// C library allocates).
+/// Runs `work`, and returns its result and the peak increase of this thread's heap usage in bytes.
+/// Allocations by C libraries are not counted.
 pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);

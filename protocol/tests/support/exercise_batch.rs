@@ -1,4 +1,4 @@
-//! What the fuzz target and the random smoke test do with bytes from a stranger.
+//! Checks on untrusted record batches, shared by the fuzz target and the random smoke test.
 
 use protocol::records::{
     BatchView, ControlRecord, Origin, RecordIter, ValidatedBatch, ValidationLimits, decompress, iter_batches,
@@ -8,8 +8,8 @@ use protocol::records::{
 const NOW_MS: i64 = 1_700_000_000_000;
 const MAX_BYTES: usize = 1 << 20;
 
-/// Reads `bytes` in every way that the broker does, as they are and with their CRC made right (otherwise hardly anything
-/// would get past it), and checks what must hold of whatever passes.
+/// Parses and validates `bytes` in every way that the broker does, and checks the invariants of accepted
+/// batches. Also tries them with a corrected CRC, because random input would hardly ever pass that check.
 pub fn exercise_batch(bytes: &[u8]) {
     for batch in iter_batches(bytes).tolerate_cut_tail().flatten() {
         read_records(&batch);
@@ -36,7 +36,7 @@ fn check(bytes: &[u8]) {
     }
 }
 
-/// A batch that passed must read back completely, and survive being placed in a log.
+/// An accepted batch must be fully readable, and remain valid after offset assignment.
 fn check_valid(bytes: &[u8], validated: &ValidatedBatch, origin: Origin) {
     let batch = BatchView::parse(bytes).expect("a valid batch parses");
     assert_eq!(read_records(&batch), Some(validated.record_count as usize));
@@ -44,11 +44,11 @@ fn check_valid(bytes: &[u8], validated: &ValidatedBatch, origin: Origin) {
     let mut placed = bytes.to_vec();
     validated.assign(&mut placed, 1 << 40, 3, None);
     let replicated = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
-    let again = validate(&placed, &replicated, NOW_MS).expect("a placed batch is valid for a follower");
+    let again = validate(&placed, &replicated, NOW_MS).expect("an assigned batch is valid for a follower");
     assert_eq!(again.max_timestamp, validated.max_timestamp);
     if origin != Origin::Replication {
         validated.assign(&mut placed, 1 << 40, 3, Some(NOW_MS));
-        validate(&placed, &replicated, NOW_MS).expect("so is one with LogAppendTime");
+        validate(&placed, &replicated, NOW_MS).expect("a LogAppendTime batch is valid for a follower");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the fuzz target and the random smoke test do with bytes from an old producer.
+//! Checks on untrusted message sets, shared by the fuzz target and the random smoke test.
 
 use protocol::message_set::{
     DownConversion, Magic, UpConversion, down_convert, messages, seal_message, up_convert,
@@ -8,8 +8,8 @@ use protocol::records::{ValidationLimits, validate};
 const NOW_MS: i64 = 1_700_000_000_000;
 const MAX_BYTES: usize = 1 << 20;
 
-/// Converts `bytes` as they are and with the first checksum made right (otherwise hardly anything would get past it). What passes is a sound batch, and comes back as a
-/// message set of either format.
+/// Up-converts `bytes` unchanged and with the first CRC corrected, because random input would hardly ever
+/// pass that check. Accepted input must yield a valid batch that round-trips through both message formats.
 pub fn exercise_message_set(bytes: &[u8]) {
     check(bytes);
     let mut sealed = bytes.to_vec();

@@ -1,11 +1,12 @@
-//! Shared by the tests and the fuzz target: whatever bytes a login is made of, they are read or refused, and what was read is what a client meant.
+//! Checks on untrusted SASL messages, shared by the tests and the fuzz target. Parsing must not panic, and
+//! parsed messages must round-trip.
 
 use protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use protocol::sasl::scram::{self, Client, ClientFinal, ClientFirst, ITERATIONS_MIN, Mechanism};
 use protocol::sasl::{bearer, plain};
 use protocol::{Decoder, Message};
 
-/// Takes the bytes as a frame of a login, and as a message of each mechanism.
+/// Parses the bytes as SASL requests, and as a message of each mechanism.
 pub fn exercise_sasl(bytes: &[u8]) {
     for version in 0..=1 {
         let _ = SaslHandshakeRequest::decode(&mut Decoder::new(bytes), version);
@@ -34,7 +35,7 @@ fn exercise_message(message: &[u8]) {
         assert_eq!((&again.user, again.nonce, again.is_token), (&first.user, first.nonce, first.is_token));
     }
     if let Ok(last) = ClientFinal::parse(message) {
-        // Without a password there is no proof that fits; a length that is wrong is no reason to panic.
+        // No proof can be valid without the password, and a proof of the wrong length must not cause a panic.
         let keys = Mechanism::Sha256.keys(b"a salted password");
         let signed = scram::auth_message(
             "n=u,r=n",

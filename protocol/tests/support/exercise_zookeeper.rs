@@ -1,10 +1,10 @@
-//! What a server does with the bytes of a client it does not know, and a client with those of a server.
+//! Checks on untrusted ZooKeeper messages, shared by the tests and the fuzz target.
 
 use protocol::zookeeper::{
     ConnectRequest, ConnectResponse, Event, Reader, Reply, ReplyHeader, Request, RequestHeader, Writer,
 };
 
-/// Reads any bytes in every way. What can be read can be written, and means the same then.
+/// Decodes the bytes as every kind of message. Decoded requests and responses must round-trip.
 pub fn exercise_zookeeper(bytes: &[u8]) {
     let _ = ConnectRequest::read(&mut Reader::new(bytes));
     let _ = ConnectResponse::read(&mut Reader::new(bytes));

@@ -5,7 +5,8 @@ use protocol::{Records, TaggedFields, wire::SHARE_FROM_BYTES};
 use std::borrow::Cow;
 use uuid::Uuid;
 
-/// A value that is valid in a version: fields of other versions have their defaults, null stands only where allowed.
+/// Generates a value that is valid in a version: fields of other versions have their defaults, and null
+/// occurs only where allowed.
 pub trait Generate {
     /// The next random value.
     fn generate(g: &mut Gen, version: i16) -> Self;
@@ -24,7 +25,7 @@ impl Gen {
         Gen { state: seed, depth: 0, unknown_tags: true }
     }
 
-    /// Like `new`, but no struct gets unknown tagged fields: they cannot move to a version without tags.
+    /// Like `new`, but generates no unknown tagged fields, which cannot be encoded in a version without tags.
     #[allow(dead_code, reason = "only the oracle uses it")]
     pub fn without_unknown_tags(seed: u64) -> Self {
         Gen { unknown_tags: false, ..Gen::new(seed) }
@@ -90,7 +91,7 @@ impl Gen {
     }
 
     pub fn array<T>(&mut self, mut element: impl FnMut(&mut Gen) -> T) -> Vec<T> {
-        // Long arrays at the top, so that lengths of two varint bytes occur, short ones below.
+        // Top-level arrays are sometimes long, to cover two-byte varint lengths. Nested arrays stay short.
         let len = match (self.depth, self.below(16)) {
             (0, 0) => 127 + self.below(3),
             (0..2, _) => self.below(4),
@@ -106,7 +107,8 @@ impl Gen {
         if self.below(3) == 0 { None } else { Some(value(self)) }
     }
 
-    /// Tagged fields beyond the `known` ones; often the very next tag, which a forgotten field would have.
+    /// Tagged fields after the `known` ones. They start at the next tag, which a field missing from the
+    /// schema would have.
     pub fn tagged_fields(&mut self, known: u32) -> TaggedFields<'static> {
         let mut fields = TaggedFields::default();
         if self.unknown_tags && self.below(3) == 0 {
@@ -120,7 +122,8 @@ impl Gen {
     }
 }
 
-/// Gives one message's checks a function of their own. The time to compile a function grows faster than its size.
+/// Runs one message's checks in a separate function, because compile time grows superlinearly with function
+/// size.
 pub fn apart(check: impl FnOnce()) {
     check();
 }

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
-/// The byte that an [`EscapingWriter`] turns into ESC, for a program's own colors. UTF-8 never has it, so no string can imitate it.
+/// The byte that an [`EscapingWriter`] turns into ESC, for a program's own colors. UTF-8 never has it, so no
+/// string can imitate it.
 pub const TRUSTED_ESCAPE: u8 = 0xff;
 
 /// Control characters (C0, DEL and C1), line and paragraph separators, and bidirectional controls.
@@ -28,7 +29,8 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Whole lines of output: unprintable characters other than line feeds and tabs become `\u001b` and so on. Serialized JSON keeps its value.
+/// Whole lines of output: unprintable characters other than line feeds and tabs become `\u001b` and so on.
+/// Serialized JSON keeps its value.
 pub fn printable_lines(text: &str) -> Cow<'_, str> {
     let needs_escape = |char| is_unprintable(char) && char != '\n' && char != '\t';
     if !text.contains(needs_escape) {
@@ -44,7 +46,8 @@ pub fn printable_lines(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Applies [`printable_lines`] to all that is written. Each write must hold whole characters; other bytes become `\xHH`.
+/// Applies [`printable_lines`] to all that is written. Each write must hold whole characters; other bytes
+/// become `\xHH`.
 #[derive(Debug)]
 pub struct EscapingWriter<W>(pub W);
 

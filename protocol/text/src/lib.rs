@@ -1,4 +1,5 @@
-//! Makes text safe to display. It is a crate of its own so that logging need not depend on `protocol`, which re-exports it.
+//! Makes text safe to display. It is a separate crate so that logging need not depend on `protocol`, which
+//! re-exports it.
 //!
 //! - [`escape`]: control characters, which could forge a line or control a terminal;
 //! - [`redact`]: passwords, keys and the credentials in URLs.

@@ -13,12 +13,13 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
-/// What is shown in place of a secret.
+/// The placeholder for a secret.
 pub const HIDDEN: &str = "[hidden]";
 
 /// Parts of the names of query parameters that hold credentials.
 const SECRET_PARAMETERS: [&str; 8] = ["auth", "code", "credential", "key", "pass", "secret", "sig", "token"];
-/// Parts of the names of options that do, in JAAS configuration, environment files and Azure's connection strings.
+/// Parts of the names of options that hold credentials in JAAS configuration, environment files and Azure's
+/// connection strings.
 const SECRET_OPTIONS: [&str; 4] = ["password", "secret", "accountkey", "user_"];
 /// Longer than a cluster id or a topic id.
 const KEY_CHARACTERS_MIN: usize = 24;
@@ -30,12 +31,12 @@ pub fn is_secret(name: &str) -> bool {
         .any(|end| name.ends_with(end))
 }
 
-/// An error message or a log line.
+/// Redacts an error message or a log line.
 pub fn message(text: &str) -> String {
     without_url_credentials(&without_private_keys(text))
 }
 
-/// The value of a setting.
+/// Redacts the value of a setting.
 pub fn value(text: &str) -> String {
     let text = message(text);
     let is_secret = |equals: &usize| {
@@ -49,7 +50,7 @@ pub fn value(text: &str) -> String {
     }
 }
 
-/// A value or a name that is invalid where it was given.
+/// Redacts a value or a name that was rejected as invalid.
 pub fn rejected(text: &str) -> String {
     if is_random_key(text.trim()) {
         return HIDDEN.to_owned();
@@ -63,7 +64,7 @@ pub fn rejected(text: &str) -> String {
     }
 }
 
-/// The path of a file with secrets, in place of which people give the secret itself.
+/// Redacts the path of a file with secrets, because users sometimes pass the secret itself instead.
 pub fn path(path: &Path) -> String {
     let text = path.to_string_lossy();
     let may_exist =
@@ -121,7 +122,8 @@ fn contains_any(name: &str, parts: &[&str]) -> bool {
     parts.iter().any(|part| name.contains(part))
 }
 
-/// Hexadecimal digits, a JWT, or base64. Two fifths of random base64 are capitals, and as many are small letters.
+/// Detects hexadecimal digits, a JWT, or base64. About two fifths of random base64 characters are uppercase,
+/// and as many are lowercase.
 fn is_random_key(text: &str) -> bool {
     let is_frequent = |class: fn(&u8) -> bool| text.bytes().filter(class).count() * 6 > text.len();
     let is_encoded = text.split(['\r', '\n', '-', '_']).all(is_base64)

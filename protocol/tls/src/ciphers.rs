@@ -4,10 +4,11 @@ use rustls::SupportedCipherSuite;
 use rustls::crypto::CryptoProvider;
 pub use rustls::crypto::aws_lc_rs::default_provider as provider;
 
-/// The provider with the supported suites of a comma-separated list of standard names; with all, if there is no list.
+/// The provider, restricted to the suites in a comma-separated list of standard names. `None` enables all
+/// supported suites.
 ///
 /// # Errors
-/// None of the list is supported. The text follows the name of the setting.
+/// No listed suite is supported. The caller prefixes the message with the name of the setting.
 pub fn provider_of(suites: Option<&str>) -> Result<CryptoProvider, String> {
     let mut provider = provider();
     let Some(enabled) = suites else { return Ok(provider) };

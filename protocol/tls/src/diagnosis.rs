@@ -5,18 +5,18 @@ use rustls::{CertificateError, Error, InvalidMessage};
 use crate::session::Broken;
 
 impl Broken {
-    /// What is wrong, for the log.
+    /// An explanation for the log.
     pub fn reason(&self) -> String {
         explained(&self.error)
     }
 
-    /// Whether it is who the client is that is not accepted.
+    /// Whether the client's certificate was missing or rejected.
     pub fn is_about_certificate(&self) -> bool {
         matches!(self.error, Error::NoCertificatesPresented | Error::InvalidCertificate(_))
     }
 }
 
-/// The error in words that say what to do.
+/// Describes the error, with advice on how to fix it.
 fn explained(error: &Error) -> String {
     match error {
         Error::InvalidMessage(
@@ -36,7 +36,7 @@ fn explained(error: &Error) -> String {
     }
 }
 
-/// What is wrong with a client's certificate.
+/// Describes why a client certificate was rejected.
 fn problem_of(problem: &CertificateError) -> String {
     let words = match problem {
         CertificateError::UnknownIssuer => "it is not signed by a CA in ssl.truststore.location",

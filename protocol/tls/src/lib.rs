@@ -1,9 +1,11 @@
-//! TLS pieces that the broker, `brokerctl` and `bench` share. Nothing here uses a socket or depends on an executor.
+//! TLS pieces that the broker, `brokerctl` and `bench` share. Nothing here uses a socket or depends on an
+//! executor.
 //!
 //! - `ciphers`: the crypto provider and its cipher suites;
-//! - `session`: either side of a TLS session, without a socket; `diagnosis`: why one failed;
-//! - `stores`: reads keystores and truststores; `version1`: X.509 version 1 certificates; `der`: their encoding;
-//! - `trusted`: what one certificate in a truststore is trusted for; `truststore`: verification of client certificates;
+//! - `session`: a sans-I/O client or server session; `diagnosis`: explanations of session errors;
+//! - `stores`: reads keystores and truststores; `version1`: X.509 version 1 certificates; `der`: their
+//!   encoding;
+//! - `trusted`: the trust rules for one truststore entry; `truststore`: verification of client certificates;
 //! - `subject`: the distinguished name of a certificate, formatted as Java does.
 
 pub mod ciphers;

@@ -1,6 +1,8 @@
-//! Either side of a TLS session, without a socket: received bytes to content, content to records.
+//! A sans-I/O TLS session for clients and servers. It decrypts received bytes and encrypts plaintext into
+//! records.
 //!
-//! Records are opened where they were received. What is kept between two receives is the beginning of a record, 16 KiB at most.
+//! Records are decrypted in place in the receive buffer. Only a partial record, of at most 16 KiB, is
+//! buffered between receives.
 
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
@@ -9,31 +11,30 @@ use rustls::unbuffered::{
 };
 use rustls::{CipherSuite, Error};
 
-/// The longest record: its content, and what is around it.
+/// The maximum size of a record, including its header and encryption overhead.
 pub const RECORD_BYTES_MAX: usize = RECORD_CONTENT_BYTES + 2048 + HEADER_BYTES;
-/// The most that one record holds.
+/// The maximum plaintext size of one record.
 pub const RECORD_CONTENT_BYTES: usize = 16 * 1024;
 /// Type, version, length.
 const HEADER_BYTES: usize = 5;
-/// What a record is longer than its content, at most, with the ciphers that are offered.
+/// The maximum per-record overhead with the offered cipher suites.
 const AROUND_BYTES: usize = 64;
 
-/// Either side of a session.
+/// An unbuffered rustls client or server connection.
 pub trait Side: Send {
-    /// What rustls has of this side.
+    /// The side-specific connection data of rustls.
     type Data;
-    /// See rustls' function of this name.
+    /// Delegates to the rustls method of the same name.
     fn process_tls_records<'c, 'i>(
         &'c mut self,
         incoming: &'i mut [u8],
     ) -> UnbufferedStatus<'c, 'i, Self::Data>;
-    /// Whether the two sides have not agreed yet.
     fn is_handshaking(&self) -> bool;
-    /// Whether the session has something to say for itself.
+    /// Whether there are pending TLS protocol messages to send.
     fn wants_write(&self) -> bool;
-    /// The other side's certificate or key, if it has shown one.
+    /// The peer's certificate or raw public key, if it has presented one.
     fn certificate(&self) -> Option<&[u8]>;
-    /// What the two sides have agreed on.
+    /// The negotiated cipher suite.
     fn cipher(&self) -> Option<CipherSuite>;
 }
 
@@ -65,84 +66,82 @@ macro_rules! side {
 side!(UnbufferedServerConnection, ServerConnectionData);
 side!(UnbufferedClientConnection, ClientConnectionData);
 
-/// One side of a session.
+/// The client or server end of a TLS session.
 pub struct Session<S> {
     side: S,
-    /// The beginning of a record.
+    /// The received bytes of an incomplete record or handshake message.
     incoming: Vec<u8>,
     has_said_goodbye: bool,
-    /// After an error the session is asked for nothing more: it would look for what is left of a flight of messages, and that is gone.
+    /// Set after an error. rustls must not be called again, because it would look for the rest of a handshake
+    /// flight that has been discarded.
     is_broken: bool,
 }
 
-/// What has come of received bytes.
+/// The result of processing received bytes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Opened {
-    /// Bytes of content.
+    /// The number of plaintext bytes.
     pub bytes: usize,
-    /// What has to be sent for the session itself.
+    /// TLS protocol messages to send to the peer.
     pub reply: Vec<u8>,
-    /// The other side sends no more.
+    /// Whether the peer has sent close_notify.
     pub is_end: bool,
 }
 
-/// Records that were written to the front of memory, which may be used again and again: what is behind them stays as it is.
+/// Encrypted records at the start of a reusable buffer. The rest of the buffer is not cleared.
 #[derive(Debug)]
 pub struct Records<'a> {
-    /// The memory; it grows if it has to.
+    /// Grows as needed.
     pub memory: &'a mut Vec<u8>,
-    /// Bytes of the records.
+    /// The number of bytes that the records occupy.
     pub filled: usize,
 }
 
-/// Why a session ends.
+/// A fatal session error.
 #[derive(Debug, PartialEq)]
 pub struct Broken {
-    /// What is wrong.
     pub error: Error,
-    /// What the other side is told.
+    /// The encoded alert to send to the peer.
     pub alert: Vec<u8>,
 }
 
 impl<S: Side> Session<S> {
-    /// The session of this side.
     pub fn of(side: S) -> Session<S> {
         Session { side, incoming: Vec::new(), has_said_goodbye: false, is_broken: false }
     }
 
-    /// Whether the two sides have not agreed yet.
     pub fn is_handshaking(&self) -> bool {
         self.side.is_handshaking()
     }
 
-    /// Memory that is kept while nothing comes.
+    /// The number of bytes that are buffered between receives.
     pub fn kept_bytes(&self) -> usize {
         self.incoming.len()
     }
 
-    /// The other side's certificate or key, if it has shown one.
+    /// The peer's certificate or raw public key, if it has presented one.
     pub fn certificate(&self) -> Option<&[u8]> {
         self.side.certificate()
     }
 
-    /// What the two sides have agreed on.
+    /// The negotiated cipher suite.
     pub fn cipher(&self) -> Option<CipherSuite> {
         self.side.cipher()
     }
 
-    /// How many bytes may be received at once so that their content fits `room`.
+    /// The maximum number of bytes to receive next so that their plaintext fits in `capacity`.
     pub fn receive_limit(&self, room: usize) -> usize {
         room.saturating_sub(self.incoming.len())
     }
 
-    /// Opens received bytes, which are of no use any more then; `content` gets what is in them piece by piece.
+    /// Decrypts `received` in place, and passes the plaintext of each record to `on_plaintext`.
     ///
     /// # Errors
-    /// The session is over: send the alert and close.
+    /// The session has failed: send the alert and close the connection.
     pub fn open(&mut self, received: &mut [u8], mut content: impl FnMut(&[u8])) -> Result<Opened, Broken> {
         let content = &mut content;
         let mut opened = Opened::default();
-        // The record that has begun is completed, and those behind it are opened where they are.
+        // Complete the buffered partial record, then decrypt the following records in place.
         let (first, others) = received.split_at_mut(self.missing_bytes(received));
         if !self.incoming.is_empty() || others.is_empty() {
             self.incoming.extend_from_slice(first);
@@ -155,14 +154,15 @@ impl<S: Side> Session<S> {
             let used = self.process(others, content, &mut opened)?;
             self.incoming = others[used..].to_vec();
         } else {
-            // A message of the session itself goes on in the next record.
+            // A handshake message continues in the next record.
             self.incoming.extend_from_slice(others);
             self.open_kept(content, &mut opened)?;
         }
         Ok(opened)
     }
 
-    /// How much of `received` belongs to the record that has begun: all of it, if that cannot be told.
+    /// The number of bytes of `received` that complete the buffered record, or all of them if that is
+    /// unknown.
     fn missing_bytes(&self, received: &[u8]) -> usize {
         if self.side.is_handshaking() {
             return received.len();
@@ -180,13 +180,13 @@ impl<S: Side> Session<S> {
         let mut incoming = std::mem::take(&mut self.incoming);
         let used = self.process(&mut incoming, content, opened)?;
         incoming.drain(..used);
-        // An idle connection keeps no memory for it.
+        // Release the buffer, so that an idle connection holds no memory.
         incoming.shrink_to(if incoming.is_empty() { 0 } else { RECORD_BYTES_MAX });
         self.incoming = incoming;
         Ok(())
     }
 
-    /// Opens the records that are whole; says how much of `incoming` is used up.
+    /// Processes all complete records, and returns the number of bytes consumed from `incoming`.
     fn process(
         &mut self,
         incoming: &mut [u8],
@@ -210,7 +210,7 @@ impl<S: Side> Session<S> {
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
                 Ok(ConnectionState::PeerClosed) => opened.is_end = true,
-                // Nothing offers early data, so there is none.
+                // Early data is never enabled, so it cannot occur here.
                 Ok(_) => goes_on = false,
                 Err(error) => return Err(Broken { error, alert: self.break_off() }),
             }
@@ -221,7 +221,7 @@ impl<S: Side> Session<S> {
         }
     }
 
-    /// Ends the session after an error; what the other side is told of it.
+    /// Marks the session as failed, and returns the alert for the peer.
     fn break_off(&mut self) -> Vec<u8> {
         self.is_broken = true;
         let mut alert = Vec::new();
@@ -235,7 +235,7 @@ impl<S: Side> Session<S> {
         alert
     }
 
-    /// Seals content, and adds its records. None if the session cannot be used any more.
+    /// Encrypts `plaintext` and appends the records. Returns `None` if the session is not usable.
     pub fn encrypt(&mut self, content: &[u8], records: &mut Records<'_>) -> Option<()> {
         if self.is_broken {
             return None;
@@ -251,7 +251,7 @@ impl<S: Side> Session<S> {
         Some(())
     }
 
-    /// Says, once, that nothing more will be sent.
+    /// Encodes a close_notify alert. Returns `None` on later calls, or if the session is not usable.
     pub fn goodbye(&mut self) -> Option<Vec<u8>> {
         if self.is_broken || std::mem::replace(&mut self.has_said_goodbye, true) {
             return None;
@@ -267,12 +267,12 @@ impl<S: Side> Session<S> {
     }
 }
 
-/// Room that is enough for so much content when it is sealed.
+/// An upper bound on the encrypted size of `plaintext_bytes`.
 pub fn sealed_bytes(content: usize) -> usize {
     content + content.div_ceil(RECORD_CONTENT_BYTES) * AROUND_BYTES
 }
 
-/// Has `encode` write behind all that is there; none if it cannot.
+/// Appends the output of `encode` to `buffer`. Returns `None` if encoding fails.
 fn append(
     buffer: &mut Vec<u8>,
     expected: usize,
@@ -284,7 +284,8 @@ fn append(
     end.map(|_| ())
 }
 
-/// Has `encode` write from `start` on, with as much room as it asks for, and says where that ends; none if it cannot.
+/// Writes the output of `encode` at `start`, growing the buffer to the size that it requires. Returns the end
+/// position, or `None` if encoding fails.
 fn write(
     memory: &mut Vec<u8>,
     start: usize,

@@ -1,5 +1,5 @@
-//! The subject of a certificate as the JDK's `X500Principal.getName()` formats it (RFC 2253), which is how Kafka's ACLs name
-//! such users: `CN=alice,OU=ops,O=example`.
+//! The subject of a certificate as the JDK's `X500Principal.getName()` formats it (RFC 2253), which is how
+//! Kafka's ACLs name such users: `CN=alice,OU=ops,O=example`.
 
 use std::fmt::Write;
 
@@ -24,14 +24,15 @@ const KEYWORDS: [(&str, &str); 9] = [
 pub struct Subject {
     /// As JDK 25 formats it.
     pub name: String,
-    /// As JDK 17.0.15 formats it, which decodes every string type as UTF-8, unless that spells another subject.
+    /// As JDK 17.0.15 formats it, which decodes every string type as UTF-8, unless that could impersonate
+    /// another subject.
     pub older_jdk_name: String,
     /// As earlier releases of this broker formatted it.
     pub former_name: String,
 }
 
 impl Subject {
-    /// The subject of a DER certificate. One that cannot be parsed has empty names, which identify nobody.
+    /// The subject of a DER certificate. An unparsable certificate has empty names, which match no user.
     pub fn of(certificate: &[u8]) -> Subject {
         let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Subject::default() };
         let subject = parsed.subject();
@@ -61,7 +62,8 @@ enum Spelling {
     Former,
 }
 
-/// Formats the RDNs in reverse order. Values that are no strings or have no keyword are written as DER in hex.
+/// Formats the RDNs in reverse order. Values that are not strings or have no keyword are written as DER in
+/// hex.
 fn format(name: &X509Name<'_>, spelling: Spelling) -> String {
     let text = |attribute: &AttributeTypeAndValue<'_>| match spelling {
         Spelling::Jdk => decoded(attribute).map(|value| jdk_escaped(&value)),
@@ -111,7 +113,8 @@ fn hex(attribute: &AttributeTypeAndValue<'_>, spelling: Spelling) -> String {
 /// The value, if the JDK treats its type as a string.
 fn decoded(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.as_slice();
-    // Compare the whole identifier: a context-specific or constructed value can have the tag number of a string type.
+    // Compare the whole identifier: a context-specific or constructed value can have the tag number of a
+    // string type.
     let header = &attribute.attr_value().header;
     if !header.is_universal() || header.is_constructed() {
         return None;

@@ -1,4 +1,4 @@
-//! What one certificate in a truststore is trusted for.
+//! Truststore entries, and the rules for trusting one as a peer or as a CA.
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -28,7 +28,7 @@ impl Entry {
         }
     }
 
-    /// Whether a peer has presented this very certificate.
+    /// Whether `presented` is exactly this certificate.
     pub fn is(&self, presented: &CertificateDer<'_>) -> bool {
         self.certificate[..] == presented[..]
     }
@@ -44,7 +44,8 @@ impl Entry {
     }
 }
 
-/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions to tell; unlike in the JDK, they count only if self-issued.
+/// The rule of the JDK's `PKIXValidator` for trust anchors. Certificates before version 3 have no extensions;
+/// unlike in the JDK, they count as CAs only if self-issued.
 pub fn is_ca(certificate: &X509Certificate<'_>) -> bool {
     let may_sign =
         certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));

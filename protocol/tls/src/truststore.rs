@@ -1,8 +1,8 @@
 //! Verifies client certificates against a truststore and CRLs.
 //!
-//! As in the JDK, a certificate is trusted if it is itself in the truststore or chains to a CA that is. Only CAs may issue
-//! certificates: rustls alone would treat every entry as one, so that a listed client could issue itself any name. Unlike in
-//! the JDK, a listed certificate also has to be within its validity period.
+//! As in the JDK, a certificate is trusted if it is itself in the truststore or chains to a CA that is. Only
+//! CAs may issue certificates: rustls alone would treat every entry as one, so that a listed client could
+//! issue itself any name. Unlike in the JDK, a listed certificate also has to be within its validity period.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

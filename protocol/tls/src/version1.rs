@@ -1,7 +1,8 @@
 //! X.509 version 1 end-entity certificates, which `openssl x509 -req` creates and the JDK accepts.
 //!
-//! rustls validates only version 3. A version 1 certificate means the same as a version 3 one without extensions, so it is presented to rustls in that
-//! form, and the issuer's signature is verified over the original bytes. All other checks stay rustls's own.
+//! rustls validates only version 3. A version 1 certificate means the same as a version 3 one without
+//! extensions, so it is presented to rustls in that form, and the issuer's signature is verified over the
+//! original bytes. All other checks stay rustls's own.
 
 use std::sync::OnceLock;
 

@@ -98,7 +98,7 @@ impl<'a> Checker<'a> {
     ) -> Result<bool, Invalid> {
         let before = self.problems.len();
         for branch in branches {
-            // Only a branch of the same name explains anything.
+            // Report problems only for a branch with a matching name.
             let (is_candidate, reported) = (self.names_match(*branch, writer), self.problems.len());
             if !is_candidate && self.writer.types[writer].name.is_some() {
                 self.steps.take(depth)?;

@@ -1,6 +1,7 @@
-//! From Avro's binary encoding to JSON.
+//! Converts Avro's binary encoding to JSON.
 //!
-//! The result is Avro's JSON encoding, except that optional values are not wrapped in their type's name and decimals are numbers.
+//! The result is Avro's JSON encoding, except that optional values are not wrapped in their type's name and
+//! decimals are numbers.
 
 use super::model::{Avro, Kind, Type, TypeId};
 use crate::error::{Invalid, invalid};

@@ -1,4 +1,5 @@
-//! From JSON to Avro's binary encoding. It accepts Avro's JSON encoding, and also union values without their type's name.
+//! Converts JSON to Avro's binary encoding. It accepts Avro's JSON encoding, and also union values without
+//! their type's name.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Avro 1.12, with the text and the compatibility verdicts of its Java library.
 //!
-//! The apache-avro crate drops attributes, ignores aliases in its checker and has another JSON form, so only its binary codec
-//! would be of use.
+//! The apache-avro crate drops attributes, ignores aliases in its checker and has another JSON form, so only
+//! its binary codec would be of use.
 
 mod compatibility;
 mod decimal;

@@ -114,7 +114,7 @@ impl Type {
 }
 
 impl Avro {
-    /// What identifies a type within a union.
+    /// The name that identifies a type within a union.
     pub fn type_name(&self, id: TypeId) -> &str {
         self.types[id].name.as_deref().unwrap_or(self.types[id].kind.name())
     }

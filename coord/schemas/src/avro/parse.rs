@@ -1,4 +1,4 @@
-//! From JSON to the graph of types.
+//! Parses the JSON text of an Avro schema into a graph of types.
 
 use std::collections::{BTreeMap, BTreeSet};
 

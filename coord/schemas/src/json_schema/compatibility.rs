@@ -31,7 +31,7 @@ fn at(segment: &str, mut verdict: Verdict) -> Verdict {
     verdict
 }
 
-/// Separates an incompatibility from an exceeded limit.
+/// Whether the verdict is "compatible". An exceeded limit is returned as an error.
 fn holds(verdict: &Verdict) -> Result<bool, Stop> {
     if let Err(limit @ Stop::Limit(_)) = verdict { Err(limit.clone()) } else { Ok(verdict.is_ok()) }
 }
@@ -87,13 +87,15 @@ fn items(schema: &Value) -> (&[Value], &Value) {
 
 impl<'a> Checker<'a> {
     fn reads(&mut self, reader: &'a Value, writer: &'a Value) -> Verdict {
-        // Only the target of a `$ref`, or a branch, may say that a number is an integer.
+        // Integers are checked separately, because the restriction to them may appear only in a `$ref` target
+        // or a branch.
         ["object", "array", "string", "integer", "number", "boolean", "null"]
             .into_iter()
             .try_for_each(|kind| self.reads_type(reader, writer, kind))
     }
 
-    /// Whether `reader` accepts the values of one type that `writer` accepts. "number" stands for those that are no integers.
+    /// Checks that `reader` accepts all values of one type that `writer` accepts. "number" means non-integer
+    /// numbers.
     fn reads_type(&mut self, reader: &'a Value, writer: &'a Value, kind: &'static str) -> Verdict {
         let has_siblings = self.writer.has_ref_siblings();
         let written = types(if writer.get("$ref").is_some() && !has_siblings { &ANYTHING } else { writer });
@@ -209,7 +211,7 @@ impl<'a> Checker<'a> {
         closest
     }
 
-    /// What applies to a property that `schema` does not name.
+    /// The subschema that applies to a property that `schema` does not name.
     fn unnamed(&mut self, schema: &'a Value, name: &str) -> &'a Value {
         let matching = members(schema, "patternProperties").find(|(pattern, _)| self.matches(pattern, name));
         matching.map_or(additional(schema), |(_, schema)| schema)

@@ -6,7 +6,8 @@ use boon::{Draft, Format};
 use regex::Regex;
 use serde_json::{Map, Value};
 
-/// These replace a fractional `multipleOf`. The validator divides floats, by which 19.99 is no multiple of 0.01.
+/// These formats replace a fractional `multipleOf`. The validator uses floating-point division, by which
+/// 19.99 is not a multiple of 0.01.
 pub const DECIMAL_PLACES: [Format; 6] = [
     places::<1>("as tenths"),
     places::<2>("as hundredths"),
@@ -27,7 +28,8 @@ fn places_of(value: &Value) -> usize {
     value.as_f64().and_then(|number| Some(number.to_string().split_once('.')?.1.len())).unwrap_or(0)
 }
 
-/// Returns false if the schema may now accept more values than it should. Ids and anchors are resolved already.
+/// Returns false if the schema may now accept more values than it should. Ids and anchors are resolved
+/// already.
 pub fn adapt(schema: &mut Map<String, Value>) -> bool {
     let mut is_exact = !schema.get("format").is_some_and(Value::is_string);
     schema.retain(|key, value| match (key.as_str(), value) {
@@ -62,7 +64,8 @@ pub fn adapt(schema: &mut Map<String, Value>) -> bool {
     is_exact
 }
 
-/// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the validator to report.
+/// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the
+/// validator to report.
 pub fn translated(pattern: &str) -> Option<String> {
     const MALFORMED: [&str; 3] = ["unclosed group", "unopened group", "repetition operator missing"];
     let (mut text, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);

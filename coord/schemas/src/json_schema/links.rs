@@ -19,7 +19,7 @@ const ESCAPED_IN_POINTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'~
 /// A document's index and a JSON pointer.
 pub type Location = (usize, String);
 
-/// The URL that stands for a document. The schema itself is document 0.
+/// The synthetic URL of a document. The schema itself is document 0.
 pub fn document_url(index: usize) -> String {
     format!("schema:///{index}")
 }
@@ -41,7 +41,7 @@ pub fn object_at<'a>(
     documents[*index].pointer_mut(pointer)?.as_object_mut()
 }
 
-/// What is found in the documents.
+/// The schema objects, ids and `$ref`s in a set of documents.
 #[derive(Default)]
 pub struct Links {
     /// All schema objects, each after those that it contains.
@@ -53,7 +53,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// `documents` have the names of their references.
+    /// Scans `documents`, each of which is paired with its reference name.
     pub fn of(documents: &[(String, Value)], budget: NameBudget) -> Result<Links, Invalid> {
         let mut links = Links { budget, ..Links::default() };
         let root = Url::parse("reference:///").expect("a valid URL");

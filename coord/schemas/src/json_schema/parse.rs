@@ -47,7 +47,7 @@ impl JsonSchema {
         Ok(JsonSchema { text, documents, objects: links.objects, refs, validator: OnceCell::new() })
     }
 
-    /// A text that is the same for all spellings.
+    /// A canonical text that is equal for all equivalent spellings of the schema.
     pub fn identity(&self) -> String {
         let mut json = self.text.sorted();
         numbers::canonicalize(&mut json);
@@ -95,7 +95,7 @@ impl JsonSchema {
         }
         relax(&mut documents, &self.objects, &self.refs, inexact);
         let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
-        // The default loader reads files. This one knows no scheme.
+        // The default loader reads files. This one supports no URL scheme.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         compiler.set_default_draft(Draft::V7);
         compiler.enable_format_assertions();

@@ -1,7 +1,7 @@
 //! Keeps ignored keywords from rejecting valid records.
 //!
-//! Without its `format`, a subschema matches more values. That is harmless, except where a match can reject a record. Those keywords
-//! are replaced with what follows from them for certain:
+//! Without its `format`, a subschema matches more values. That is harmless, except where a match can reject a
+//! record. Those keywords are replaced with weaker ones that they imply:
 //!
 //! | keyword with an inexact subschema | replacement |
 //! |---|---|
@@ -10,7 +10,8 @@
 //! | `if` | either `if` and `then`, or `else` |
 //! | `contains` | the same without `maxContains` |
 //!
-//! A `patternProperties` whose patterns need translation is replaced in the same way, so that references into it stay valid.
+//! A `patternProperties` whose patterns need translation is replaced in the same way, so that references into
+//! it stay valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,8 @@ use super::links::{Location, escaped, object_at, url_of};
 const DISABLED: &str = "disabled-";
 const PATTERNS: &str = "patternProperties";
 
-/// `objects` lists children before their parents. `refs` has each object with a `$ref`, and its target. The objects in `inexact` have
-/// lost a keyword.
+/// `objects` lists children before their parents. `refs` has each object with a `$ref`, and its target. The
+/// objects in `inexact` have lost a keyword.
 pub fn relax(
     documents: &mut [Value],
     objects: &[Location],
@@ -80,7 +81,7 @@ fn value_at<'a>(documents: &'a [Value], (index, pointer): &Location) -> Option<&
     documents[*index].pointer(pointer)
 }
 
-/// Adds all that contains or references one of the locations, directly or indirectly.
+/// Adds every location that contains or references one of the given ones, directly or indirectly.
 fn with_dependents(mut pending: Vec<Location>, refs: &[(Location, Location)]) -> BTreeSet<Location> {
     let mut referrers = BTreeMap::<&Location, Vec<Location>>::new();
     refs.iter().for_each(|(from, target)| referrers.entry(target).or_default().push(from.clone()));

@@ -1,7 +1,7 @@
 //! The imports that serializers send no reference for. prost-reflect has most of those in `google/protobuf/`.
 //!
-//! The field names and numbers are those of Google's googleapis and of Confluent's clients, both under Apache-2.0, and of Google's
-//! protobuf, under BSD-3-Clause.
+//! The field names and numbers are those of Google's googleapis and of Confluent's clients, both under
+//! Apache-2.0, and of Google's protobuf, under BSD-3-Clause.
 
 /// The import that defines Confluent's options.
 pub const META: &str = "confluent/meta.proto";

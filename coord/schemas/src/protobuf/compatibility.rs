@@ -112,7 +112,8 @@ impl Checker<'_> {
                 );
             }
         }
-        // A member may move elsewhere, but can be removed only with its whole oneof. Renaming the oneof does not hide that.
+        // A member may move elsewhere, but can be removed only with its whole oneof. Renaming the oneof does
+        // not hide that.
         let names: BTreeSet<String> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
         for former in writer.oneofs().filter(|oneof| !oneof.is_synthetic()) {
             let removed: Vec<_> =

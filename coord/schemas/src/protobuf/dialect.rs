@@ -1,4 +1,5 @@
-//! Parses `.proto` text. The parser knows only protoc's proto2 and proto3, so other text is rewritten for it first.
+//! Parses `.proto` text. The parser knows only protoc's proto2 and proto3, so other text is rewritten for it
+//! first.
 //!
 //! | source | form | treatment |
 //! |---|---|---|
@@ -31,7 +32,7 @@ const META_OPTIONS: [&str; 5] = [
     "confluent.enum_value_meta",
 ];
 
-/// What a text says apart from its descriptor.
+/// Information from the text that the descriptor does not hold.
 #[derive(Default)]
 pub struct Notes {
     pub edition: Option<Edition>,
@@ -206,7 +207,8 @@ fn unescape(value: &mut Value) {
     }
 }
 
-/// Makes the names unique that the parser and the pool derive: JSON names, and those of the oneofs of optional fields.
+/// Deduplicates the names that the parser and the pool derive: JSON names, and the synthetic oneofs of
+/// optional fields.
 fn separate_derived_names(message: &mut DescriptorProto) {
     let json_name =
         |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));

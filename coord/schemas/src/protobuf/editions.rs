@@ -1,5 +1,6 @@
-//! Protobuf editions, which the library lacks. A file is linked as proto2 with its features as plain options, which suffices to print
-//! it. For records and compatibility, it is linked again with the features turned into labels, types and `packed`.
+//! Protobuf editions, which the library lacks. A file is linked as proto2 with its features as plain options,
+//! which suffices to print it. For records and compatibility, it is linked again with the features turned
+//! into labels, types and `packed`.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +145,8 @@ fn has_enum_with_nonzero_default(message: &DescriptorProto) -> bool {
         || message.nested_type.iter().any(has_enum_with_nonzero_default)
 }
 
-/// A copy of a pool that encodes records as the features say. `editions` has the names of the files with features.
+/// A copy of a pool that encodes records according to their features. `editions` has the names of the files
+/// with features.
 pub fn with_features_applied(
     declared: &DescriptorPool,
     editions: &BTreeMap<String, Edition>,

@@ -16,7 +16,8 @@ impl<'de> Deserializer<'de> for Input<'de> {
         match self.0 {
             Json::Null => visitor.visit_unit(),
             Json::Bool(value) => visitor.visit_bool(*value),
-            // The library does not ask for a float, and rejects the largest one's digits as a double.
+            // The library does not request an `f32`, and rejects the digits of the largest float when they
+            // are parsed as a double.
             Json::Number(digits) if type_name::<V::Value>() == type_name::<f32>() => {
                 let number = digits.parse::<f32>().ok().filter(|number| number.is_finite());
                 visitor.visit_f32(number.ok_or_else(|| Error::custom("float value out of range"))?)

@@ -1,4 +1,4 @@
-//! From `.proto` text, or a file descriptor in base64, to linked descriptors.
+//! Parses `.proto` text, or a file descriptor in base64, into linked descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::source::{NESTING_MAX, NameBudget, Source};
 const ROOT: &str = "default";
 /// As in protoc. Clients cannot load deeper descriptors.
 const MESSAGE_NESTING_MAX: usize = 32;
-/// How an option with [`META_NUMBER`] starts in a descriptor.
+/// The encoded tag of an option with [`META_NUMBER`] in a descriptor.
 const META_TAG: [u8; 2] = [0x82, 0x44];
 
 pub struct Protobuf {
@@ -77,12 +77,13 @@ impl Protobuf {
         self.proto3_files.contains(file.name())
     }
 
-    /// Whether Java's serializers count a message when they number its siblings. The other languages count all.
+    /// Whether Java's serializers count a message when they number its siblings. The other languages count
+    /// all.
     pub fn is_written(&self, message: &MessageDescriptor) -> bool {
         self.written_messages.contains(message.full_name())
     }
 
-    /// The map entries that must stay spelled out, because they move a later message.
+    /// The map entry types that must be printed explicitly, because they shift the index of a later message.
     pub fn pinned_entries(&self) -> BTreeSet<String> {
         let of_parent = |parent: MessageDescriptor| {
             let children: Vec<_> = parent.child_messages().collect();
@@ -96,7 +97,8 @@ impl Protobuf {
         pinned.map(|entry| entry.full_name().to_owned()).collect()
     }
 
-    /// The index of each nested message among its siblings. `counts` selects the map entries that take an index.
+    /// The index of each nested message among its siblings. `counts` selects the map entries that take an
+    /// index.
     pub fn positions(&self, counts: &dyn Fn(&MessageDescriptor) -> bool) -> String {
         let mut positions = Vec::new();
         for parent in self.messages() {
@@ -162,12 +164,14 @@ impl Linker<'_> {
             uses_meta: encoded.windows(2).any(|pair| pair == META_TAG),
             ..Notes::default()
         };
-        // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the first.
+        // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the
+        // first.
         encoded.extend(self.changes_for_pool(name, &file, &notes, depth)?.encode_to_vec());
         self.pool.decode_file_descriptor_proto(&*encoded).map(|()| notes).map_err(Invalid::new)
     }
 
-    /// Prepares the pool for a file. Returns the name, the syntax and the further imports that the file must have there.
+    /// Prepares the pool for a file. Returns the name, the syntax and the further imports that the file must
+    /// have there.
     fn changes_for_pool(
         &mut self,
         name: &str,
@@ -202,7 +206,7 @@ impl Linker<'_> {
                 .any(|it| it.number() == META_NUMBER && it.parent_file().name() != META)
     }
 
-    /// Checks what the pool would panic on, and adds the imports.
+    /// Rejects input that would make the pool panic, and adds the imports.
     fn prepare(&mut self, file: &FileDescriptorProto, depth: usize) -> Result<(), Invalid> {
         if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3" | editions::SYNTAX)) {
             return Err(invalid!(
@@ -262,12 +266,13 @@ impl Linker<'_> {
     }
 }
 
-/// The names that enums add to their scope.
+/// The number of names that enums add to their scope.
 fn enum_names(enums: &[EnumDescriptorProto]) -> usize {
     enums.iter().map(|it| 1 + it.value.len()).sum()
 }
 
-/// The pool rejects proto3 fields such as `id` and `_id`, which protoc accepts. As proto2, they have a compatible encoding.
+/// The pool rejects proto3 fields such as `id` and `_id`, which protoc accepts. As proto2, they have a
+/// compatible encoding.
 pub fn has_similar_names(message: &DescriptorProto) -> bool {
     let names: BTreeSet<String> =
         message.field.iter().map(|field| field.name().replace('_', "").to_lowercase()).collect();

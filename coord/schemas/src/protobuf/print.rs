@@ -1,4 +1,5 @@
-//! Prints a descriptor as `.proto` text. Records name their message by its position, so every message keeps its position.
+//! Prints a descriptor as `.proto` text. Records name their message by its position, so every message keeps
+//! its position.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -64,7 +65,7 @@ impl Printer<'_> {
         self.schema.edition(&self.schema.declared).is_some()
     }
 
-    /// Declarations whose order has no meaning.
+    /// Collects declarations whose order is insignificant, and sorts them for the identity form.
     fn ordered<T>(&self, declarations: impl Iterator<Item = T>, name: fn(&T) -> &str) -> Vec<T> {
         let mut declarations: Vec<T> = declarations.collect();
         if self.form == Form::Identity {
@@ -73,7 +74,8 @@ impl Printer<'_> {
         declarations
     }
 
-    /// Opens the declaration of a message or an enum. Descriptors have no visibility, so the identity omits it.
+    /// Opens the declaration of a message or an enum. Descriptors have no visibility, so the identity omits
+    /// it.
     fn open_type(&mut self, keyword: &str, full_name: &str, name: &str) {
         let visibility =
             self.schema.visibilities.get(local_name(full_name, self.schema.declared.package_name()));
@@ -365,7 +367,8 @@ fn literal(text: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
-/// The fields that are set, as options or in the text format. The library's printer orders map entries randomly.
+/// The fields that are set, as options or in the text format. The library's printer orders map entries
+/// randomly.
 fn assignments(message: &DynamicMessage, as_options: bool) -> Vec<String> {
     let (open, close, separator) = if as_options { ('(', ')', " =") } else { ('[', ']', ":") };
     let fields = message.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
@@ -375,7 +378,7 @@ fn assignments(message: &DynamicMessage, as_options: bool) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, kind, value) in fields.chain(extensions) {
         let values = values(value, &kind);
-        // Java's parser wants a list where a field of a message repeats.
+        // Java's parser requires list syntax for a repeated field of a message.
         match value {
             Value::Message(features) if as_options && name == "features" => {
                 lines.extend(assignments(features, true).iter().map(|line| format!("features.{line}")))

@@ -1,4 +1,5 @@
-//! Default values in proto3, which older releases of Confluent's converter write. The parser accepts them only in proto2.
+//! Default values in proto3, which older releases of Confluent's converter write. The parser accepts them
+//! only in proto2.
 
 use std::borrow::Cow;
 
@@ -16,7 +17,8 @@ pub struct Proto3Default<'a> {
 }
 
 impl<'a> Proto3Default<'a> {
-    /// Removes `default = …` from a statement, with a comma next to it, or with the brackets if it is the only option.
+    /// Removes `default = …` from a statement, with a comma next to it, or with the brackets if it is the
+    /// only option.
     pub fn take(
         words: &[&'a str],
         new: &mut [Cow<'_, str>],

@@ -1,4 +1,5 @@
-//! Payloads and their JSON mapping. A payload starts with the position of its message: a count and indexes, as zigzag varints.
+//! Payloads and their JSON mapping. A payload starts with the position of its message: a count and indexes,
+//! as zigzag varints.
 
 use prost_reflect::prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value};
@@ -9,7 +10,8 @@ use crate::avro::{read_long, write_long};
 use crate::error::{Invalid, invalid};
 use crate::json::Json;
 
-/// The ways to read a payload. There may be two for a message that is nested after a map: see [`Protobuf::is_written`].
+/// The possible decodings of a payload. There may be two for a message that is nested after a map: see
+/// [`Protobuf::is_written`].
 pub fn read(schema: &Protobuf, mut payload: &[u8]) -> Result<Vec<DynamicMessage>, Invalid> {
     let missing = || invalid!("the schema has no message at the record's message index");
     let count = read_long(&mut payload)?;

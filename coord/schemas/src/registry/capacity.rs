@@ -1,4 +1,4 @@
-//! The limit on the registry's memory, and its division among topics, which are what permissions name.
+//! The registry's memory limit, and its division among topics, which are the unit of authorization.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,20 @@ use super::schema::object_bytes;
 use super::state::{SCOPE_BYTES, State};
 use super::subject::topic_of;
 
-/// A topic may hold this many times what remains free, so at most three quarters of what the others leave.
+/// A topic may use this multiple of the remaining free capacity, that is, at most three quarters of what
+/// other topics leave.
 const HELD_PER_FREE: usize = 3;
 /// Contexts keep their highest id forever, so their names may take only this fraction of the capacity.
 const CONTEXTS_FRACTION: usize = 8;
 
-/// Why a change does not fit.
+/// The limit that a change would exceed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Overflow {
-    /// It exceeds the registry's capacity.
+    /// The registry's total capacity.
     Registry,
-    /// It exceeds the share of this topic's subjects, in all contexts.
+    /// The share of this topic's subjects, in all contexts.
     Topic(String),
-    /// It adds a context, and there have been too many.
+    /// The memory allowed for the names of all contexts that have ever existed.
     Contexts,
 }
 
@@ -42,7 +43,7 @@ impl State {
         }
         let total = self.memory_bytes() + growth;
         let share = HELD_PER_FREE * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
-        // No topic holds more than all of them, so only a registry that is nearly full is scanned.
+        // No topic uses more than the total, so only a nearly full registry is scanned.
         if total <= share {
             return Ok(());
         }
@@ -82,7 +83,7 @@ impl State {
     }
 }
 
-/// The topic whose share a record can take.
+/// The topic that a record's memory is charged to.
 fn topic_in(record: &Record) -> Option<&str> {
     match record {
         Record::Schema(version) => Some(topic_of(&version.subject)),

@@ -1,4 +1,5 @@
-//! The rules for changes. Each returns records that are valid only if they directly follow this state in the log.
+//! The rules for changes. Each returns records that are valid only if they directly follow this state in the
+//! log.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,13 +13,13 @@ use super::settings::{Compatibility, Config, Mode};
 use super::state::State;
 use super::subject::{self, context_of};
 
-/// Every registration in progress holds a copy of its subject's config. This is room for about 100 rules.
+/// Every registration in progress holds a copy of its subject's config. This limit allows about 100 rules.
 const CONFIG_BYTES_MAX: usize = 256 << 10;
 
 /// A lost cluster may have issued ids after its last restore point, and clients have cached them.
 const IDS_PER_RESTORE: i32 = 100_000;
 
-/// The id and version that a registration asks for.
+/// The id and version that a registration requests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Placement {
     /// Required in IMPORT mode, and forbidden otherwise.
@@ -134,7 +135,7 @@ impl State {
         self.max_id(context).saturating_add((self.restores - skipped).max(0).saturating_mul(IDS_PER_RESTORE))
     }
 
-    /// How `version` would change the meaning of an id or a version number.
+    /// Describes the conflict if `version` would redefine an existing id or version number.
     pub fn conflict(&self, version: &Version) -> Option<String> {
         let Version { subject, number, id, .. } = version;
         if let Some(other) =
@@ -285,7 +286,6 @@ impl State {
         Ok(Record::Config(scope.to_owned(), Some(config).filter(|config| !config.is_empty())))
     }
 
-    /// Sets a mode.
     pub fn set_mode(&self, scope: &str, mode: Mode, force: bool) -> Result<Record, Error> {
         subject::check_scope(scope)?;
         if mode == Mode::Import
@@ -299,7 +299,7 @@ impl State {
     }
 }
 
-/// A hard delete follows a soft delete.
+/// Checks that a hard delete follows a soft delete, and that a soft delete is not repeated.
 fn check_step(
     name: &str,
     is_deleted: bool,

@@ -4,7 +4,7 @@ use crate::error::Invalid;
 
 /// An `error_code`. Its first three digits are the HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it all")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Code {
     Forbidden = 40301,
     SubjectNotFound = 40401,
@@ -32,13 +32,11 @@ pub enum Code {
     NoLeader = 50004,
 }
 
-/// Why the registry rejects a request.
+/// An error response of the registry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// For programs.
     pub code: Code,
-    /// For people.
     pub message: String,
 }
 

@@ -1,4 +1,5 @@
-//! The versions by id. Every deserializer asks this index, so a lookup touches as little memory as possible.
+//! The index of versions by id. Every deserializer queries it, so a lookup touches as little memory as
+//! possible.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};

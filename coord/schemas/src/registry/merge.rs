@@ -1,4 +1,4 @@
-//! Combines two registries without undoing changes of the one that is in use.
+//! Merges two registries without undoing changes made in the live one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,10 +8,12 @@ use super::schema::Version;
 use super::state::{Key, State};
 
 impl State {
-    /// What this registry lacks of a `former` one in the same cluster. The result may conflict with it.
+    /// The contents of a `former` registry in the same cluster that are missing from this one. The result may
+    /// conflict with this registry.
     ///
-    /// After an import, this registry is the authority on the ids up to its highest. Those that it lacks are returned as soft-deleted, so
-    /// that records can still be decoded. It is also the authority on settings, except for subjects and contexts that only have later ids.
+    /// After an import, this registry is authoritative for the ids up to its highest. Those that it lacks are
+    /// returned as soft-deleted, so that records can still be decoded. It is also authoritative for settings,
+    /// except for subjects and contexts that only have later ids.
     pub fn missing_of_former(&self, former: &State) -> State {
         let is_new = |scope: &str| {
             !scope.is_empty()
@@ -36,8 +38,9 @@ impl State {
         state
     }
 
-    /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its settings, and changes none
-    /// for the schemas that it has. Returns the scopes whose settings remain different.
+    /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its
+    /// settings, and changes none for the schemas that it has. Returns the scopes whose settings remain
+    /// different.
     pub fn yield_to(&mut self, target: &State) -> Vec<String> {
         let is_deleted_there = |(key, version): &(&Key, &Arc<Version>)| {
             target.versions.get(*key).is_some_and(|theirs| theirs.is_deleted && theirs.id == version.id)

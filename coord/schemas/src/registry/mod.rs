@@ -1,4 +1,5 @@
-//! The registry as a state machine: a change is decided as records, and only replaying a record changes the state.
+//! The registry as a state machine: a change is decided as records, and only replaying a record changes the
+//! state.
 //!
 //! | module | subject |
 //! |---|---|

@@ -1,5 +1,5 @@
-//! Reads and writes the JSON of a version without a tree of values, unless it has metadata or rules. Replay and lookups spend most of
-//! their time on this.
+//! Reads and writes the JSON of a version without a tree of values, unless it has metadata or rules. Replay
+//! and lookups spend most of their time on this.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -12,7 +12,8 @@ use crate::source::Format;
 
 const TEXT_START: &str = r#","schema":""#;
 
-/// For each byte, how many backslashes precede it in a JSON string, and which character follows them. A table needs no branches.
+/// For each byte, how many backslashes precede it in a JSON string, and which character follows them. A table
+/// needs no branches.
 static ESCAPES: [(u8, u8); 256] = {
     let (mut table, mut byte) = ([(0, 0); 256], 0);
     while byte < table.len() {
@@ -63,7 +64,8 @@ impl Version {
         })
     }
 
-    /// `None` if it takes [`Version::from_json`].
+    /// The fast path for parsing a version. `None` means that the caller must fall back to
+    /// [`Version::from_json`].
     pub(super) fn from_plain(json: &[u8]) -> Option<Version> {
         let json = std::str::from_utf8(json).ok()?;
         let (text, rest) = take_text(json).unzip();
@@ -87,7 +89,8 @@ impl Version {
     }
 }
 
-/// Splits the JSON before the first character of the schema's text. `None` after references, where the key might be that of a reference.
+/// Splits the JSON before the first character of the schema's text. `None` after references, where the key
+/// might be that of a reference.
 fn split_at_text(json: &str) -> Option<(&str, &str)> {
     let start = json.as_bytes().windows(TEXT_START.len()).position(|bytes| bytes == TEXT_START.as_bytes())?;
     Some(json.split_at(start + TEXT_START.len())).filter(|(head, _)| !head.contains('['))
@@ -118,9 +121,11 @@ fn put_text(json: &str, text: &str) -> Option<String> {
     String::from_utf8(output).ok()
 }
 
-/// The schema's text, and the JSON with an empty one. `None` after references, or if the text has an uncommon escape.
+/// The schema's text, and the JSON with an empty one. `None` after references, or if the text has an uncommon
+/// escape.
 ///
-/// A schema is mostly quotes, and serde_json is optimized for long runs between escapes: it takes several times as long.
+/// A schema is mostly quotes, and serde_json is optimized for long runs between escapes: it takes several
+/// times as long.
 fn take_text(json: &str) -> Option<(String, String)> {
     let (head, tail) = split_at_text(json)?;
     let (mut bytes, mut text, mut length) = (tail.bytes(), vec![0; tail.len()], 0);

@@ -1,4 +1,5 @@
-//! Lookups. Subjects are qualified, and results include soft-deleted versions unless a [`Deleted`] says otherwise.
+//! Registry lookups. Subjects are qualified, and results include soft-deleted versions unless a
+//! [`DeletedFilter`] excludes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ const REFERENCED_BYTES_MAX: usize = 16 << 20;
 /// Confluent's scope for the defaults of all contexts.
 const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 
-/// What a query does with soft-deleted versions.
+/// How a query treats soft-deleted versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deleted {
     /// Omits them.
     Hidden,
     /// Includes them.
     Included,
-    /// Omits the others.
+    /// Returns only them.
     Only,
 }
 
@@ -41,7 +42,6 @@ impl Deleted {
 pub enum Selector {
     /// The highest one.
     Latest,
-    /// This one.
     Number(i32),
 }
 
@@ -58,7 +58,6 @@ impl Selector {
 }
 
 impl State {
-    /// How many versions there are.
     pub fn version_count(&self) -> usize {
         self.versions.len()
     }
@@ -87,7 +86,6 @@ impl State {
         versions.filter(move |version| deleted.admits(version))
     }
 
-    /// One version.
     pub fn version(
         &self,
         subject: &str,
@@ -118,7 +116,8 @@ impl State {
         self.ids.get(id).filter(move |version| version.context() == context)
     }
 
-    /// The context in which a client that names `subject` means an id. A subject that the default context lacks is tried in the others.
+    /// The context in which to resolve `id` for a client that specifies `subject`. A subject that is not in
+    /// the default context is looked up in the others.
     pub fn context_for<'a>(&'a self, subject: &'a str, id: i32) -> &'a str {
         let (context, name) = split(subject);
         if !context.is_empty() || name.is_empty() || self.contexts.iter().all(String::is_empty) {
@@ -139,12 +138,13 @@ impl State {
         Self::indexed(&self.guids, guid.as_u128())
     }
 
-    /// The versions that reference one directly.
+    /// The versions that reference `version` directly.
     pub fn referrers_of(&self, version: &Version) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         Self::indexed(&self.referrers, (version.subject.clone(), version.number))
     }
 
-    /// Whether `accepts` holds for the version's subject, or for one that references it directly or indirectly.
+    /// Whether `accepts` holds for the version's subject, or for one that references it directly or
+    /// indirectly.
     pub fn is_used_by(&self, version: &Version, accepts: &dyn Fn(&str) -> bool) -> bool {
         let (mut pending, mut seen) = (vec![version], BTreeSet::<Key>::new());
         while let Some(next) = pending.pop() {
@@ -181,7 +181,7 @@ impl State {
         self.configs.get(scope)
     }
 
-    /// The config in force.
+    /// The effective config of a scope, including inherited settings.
     pub fn config(&self, scope: &str) -> Config {
         let mut config = Config::from_iter([(Compatibility::KEY.to_owned(), "BACKWARD".into())]);
         config.extend(
@@ -203,7 +203,7 @@ impl State {
         self.modes.get(scope).copied()
     }
 
-    /// The mode in force.
+    /// The effective mode of a scope.
     pub fn mode(&self, scope: &str) -> Mode {
         let modes = widest_first(scope).into_iter().filter_map(|scope| self.own_mode(scope));
         modes.fold(Mode::ReadWrite, |wider, mode| if wider == Mode::ReadOnlyOverride { wider } else { mode })

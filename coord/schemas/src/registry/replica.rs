@@ -25,7 +25,7 @@ pub struct Replica {
 pub struct Position(Uuid, i64, i32);
 
 impl Position {
-    /// Where `request` starts.
+    /// The position at which `request` starts.
     pub fn of(request: &SchemaLogRequest<'_>) -> Position {
         Position(request.topic_id, request.next_offset, request.last_epoch)
     }
@@ -45,22 +45,25 @@ impl Replica {
         self.next_offset
     }
 
-    /// Where this copy ends. A response can be applied only if its request started there.
+    /// The end position of this replica. A response can be applied only if its request started there.
     pub fn position(&self) -> Position {
         Position(self.topic_id, self.next_offset, self.last_epoch)
     }
 
-    /// Whether it has once read all that was known to be committed. Before that, compaction may have left it inconsistent.
+    /// Whether the replica has caught up with the committed records at least once. Until then, compaction may
+    /// leave its state inconsistent.
     pub fn is_loaded(&self) -> bool {
         self.is_loaded
     }
 
-    /// It has all that the leader knows to be committed, although the log may go on.
+    /// Marks the replica as caught up with all records that the leader knows to be committed, although the
+    /// log may be longer.
     pub fn set_loaded(&mut self) {
         self.is_loaded = true;
     }
 
-    /// A request for new records. It also appends `records`, if there are no new ones.
+    /// Builds a request for new records. The leader also appends `records`, but only if this replica is at
+    /// the end of the log.
     pub fn request(
         &self,
         writer: i32,
@@ -95,7 +98,8 @@ impl Replica {
         SchemaLogRequest { topic_id, next_offset, last_epoch, writer, ..Default::default() }
     }
 
-    /// Applies the successful response to the last request. Returns whether it has reached the end of the log.
+    /// Applies the successful response to the last request. Returns whether it has reached the end of the
+    /// log.
     pub fn apply(&mut self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
         if response.starts_over {
             *self = Replica::default();

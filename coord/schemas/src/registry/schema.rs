@@ -24,12 +24,10 @@ pub struct Reference {
     pub version: i32,
 }
 
-/// What an id stands for.
+/// The content that a schema id identifies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schema {
-    /// The language.
     pub format: Format,
-    /// The text.
     pub text: String,
     /// The direct references.
     pub references: Vec<Reference>,
@@ -50,7 +48,6 @@ pub struct Version {
     pub id: i32,
     /// Identifies the schema across contexts.
     pub guid: Uuid,
-    /// The schema.
     pub schema: Schema,
     /// Whether it is soft-deleted.
     pub is_deleted: bool,
@@ -134,7 +131,7 @@ impl Schema {
             references.ok_or_else(|| invalid!("each reference needs a name, a subject and a version"))?;
         let [metadata, rule_set] =
             ["metadata", "ruleSet"].map(|key| match (&json[key], without_empty(&json[key])) {
-                // A record must stay readable with them inside.
+                // Limit the depth, so that the log record that contains these values can still be parsed.
                 (given, _) if depth(given) > ANNOTATION_DEPTH_MAX => {
                     Err(invalid!("{key:?} exceeds {ANNOTATION_DEPTH_MAX} levels"))
                 }
@@ -161,7 +158,8 @@ impl Schema {
         json
     }
 
-    /// With the metadata and rules of `previous` if it has none, between the defaults and the overrides of `config`.
+    /// A copy that inherits the metadata and rules of `previous` if it has none. They are layered over the
+    /// defaults of `config`, and under its overrides.
     pub fn inheriting(&self, previous: Option<&Schema>, config: &Config) -> Schema {
         let resolve = |name: &str, own: &Value, inherited: Option<&Value>| {
             let own = if own.is_null() { inherited } else { Some(own) };
@@ -179,12 +177,14 @@ impl Schema {
         }
     }
 
-    /// Whether a lookup of `wanted` may find this schema. `completed` is `wanted` after [`Schema::inheriting`].
+    /// Whether a lookup of `wanted` may find this schema. `completed` is `wanted` after
+    /// [`Schema::inheriting`].
     pub fn matches_apart_from_text(&self, wanted: &Schema, completed: &Schema) -> bool {
         let matches = |field: fn(&Schema) -> &Value| {
             field(wanted).is_null() || [field(wanted), field(completed)].contains(&field(self))
         };
-        // Avro clients may send referenced types inline, and only some Protobuf clients reference the built-in ones.
+        // Avro clients may send referenced types inline, and only some Protobuf clients reference the
+        // built-in ones.
         let is_inlined = self.format == Format::Avro && wanted.references.is_empty();
         let covers = |a: &Schema, b: &Schema| {
             b.references.iter().all(|it| a.references.contains(it) || crate::protobuf::is_built_in(&it.name))
@@ -249,7 +249,7 @@ impl Version {
         self.schema.references.iter().map(|it| (subject::qualify(&it.subject, self.context()), it.version))
     }
 
-    /// An estimate that includes its entries in the indexes.
+    /// An estimate of the version's memory, including its index entries.
     pub fn memory_bytes(&self) -> usize {
         let references = self.schema.references.iter().map(|it| 250 + it.name.len() + 2 * it.subject.len());
         let annotations = memory_bytes(&self.schema.metadata) + memory_bytes(&self.schema.rule_set);

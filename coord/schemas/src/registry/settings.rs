@@ -39,13 +39,13 @@ impl Compatibility {
 /// Which changes a scope accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// All.
+    /// Accepts all changes.
     ReadWrite,
-    /// None.
+    /// Rejects all changes.
     ReadOnly,
-    /// None, whatever narrower scopes say.
+    /// Rejects all changes, regardless of the modes of narrower scopes.
     ReadOnlyOverride,
-    /// Schemas with given ids, without compatibility checks.
+    /// Accepts schemas with explicit ids, without compatibility checks.
     Import,
 }
 

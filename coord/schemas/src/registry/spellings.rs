@@ -1,7 +1,8 @@
 //! Finds the stored schemas that may be another spelling of a new one, so that only those need to be parsed.
 //!
-//! A *sketch* is a hash of the set of names in a text. It does not depend on whitespace, comments, order or numbers. Sketches are not
-//! stored, and their index is built when the first new schema is registered, so replay and lookups do not pay for it.
+//! A *sketch* is a hash of the set of names in a text. It does not depend on whitespace, comments, order or
+//! numbers. Sketches are not stored, and their index is built when the first new schema is registered, so
+//! replay and lookups do not pay for it.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -18,8 +19,8 @@ const CANDIDATES_MAX: usize = 32;
 const NAMES_MAX: usize = 4096;
 
 impl State {
-    /// One version for each of the highest ids of a context that have the sketch of `schema`, and equal it apart from the text. None if
-    /// `schema` itself has an id there.
+    /// The candidates for another spelling of `schema` in a context: one version per id, highest id first,
+    /// that has the same sketch and differs only in its text. Empty if `schema` itself has an id there.
     pub fn possible_spellings(&self, context: &str, schema: &Schema) -> Vec<Arc<Version>> {
         if self.with_guid(schema.guid()).any(|known| known.context() == context && known.schema == *schema) {
             return Vec::new();

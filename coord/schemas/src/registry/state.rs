@@ -21,7 +21,7 @@ pub struct State {
     pub(super) versions: BTreeMap<Key, Arc<Version>>,
     pub(super) ids: Ids,
     pub(super) guids: Index<u128>,
-    /// By [sketch](super::spellings) and id, once it has been needed.
+    /// The index by [sketch](super::spellings) and id, built on first use.
     pub(super) sketches: OnceLock<Index<(u64, i32)>>,
     /// Pairs of a version and a version that references it.
     pub(super) referrers: Index<Key>,
@@ -30,7 +30,7 @@ pub struct State {
     pub(super) contexts: BTreeSet<String>,
     /// The memory of all contexts that have ever existed.
     pub(super) context_bytes: usize,
-    /// By context. It outlives the context.
+    /// The highest id of each context. An entry remains after its context is deleted.
     pub(super) max_ids: BTreeMap<String, i32>,
     pub(super) is_imported: bool,
     pub(super) restores: i32,
@@ -39,7 +39,6 @@ pub struct State {
 }
 
 impl State {
-    /// Applies a record.
     pub fn replay(&mut self, record: Record) {
         // Inserting finds the replaced version without another search.
         if !matches!(record, Record::Schema(_)) {

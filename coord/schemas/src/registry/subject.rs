@@ -3,7 +3,7 @@
 use super::error::{Code, Error};
 
 const BYTES_MAX: usize = 1024;
-/// Stands for all contexts in a prefix.
+/// The prefix that matches all contexts.
 pub const ALL_CONTEXTS: &str = ":*:";
 
 /// The context's prefix, which is empty for the default context, and the rest.

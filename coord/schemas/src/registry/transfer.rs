@@ -42,7 +42,7 @@ impl State {
         }
     }
 
-    /// Those of the exported `records` that are new. An import removes no schema and changes no id.
+    /// Filters exported `records` down to the new ones. An import removes no schema and changes no id.
     pub fn import(&self, records: &[Record]) -> Result<Vec<Record>, Error> {
         let (mut added, mut new) = (State::default(), Vec::new());
         for record in records.iter().filter(|record| !self.contains(record)) {

@@ -16,7 +16,6 @@ const MATCH: i8 = 2;
 /// Selects ACLs. `None` matches everything.
 #[derive(Debug, Clone, Default)]
 pub struct AclFilter {
-    /// The resource type.
     pub resource_type: Option<ResourceType>,
     /// Selects the ACLs that apply to this resource, including prefixed and wildcard ones.
     pub resource_name: Option<String>,
@@ -66,7 +65,6 @@ impl<T: Transport> Client<T> {
         Ok(found)
     }
 
-    /// Creates ACLs.
     pub async fn add_acls(&self, entries: &[AclBinding]) -> Result<(), ClientError> {
         let creations = entries.iter().map(|entry| AclCreation {
             resource_type: entry.resource_type.wire(),

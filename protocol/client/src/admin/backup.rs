@@ -1,4 +1,5 @@
-//! This broker's extensions for a damaged backup or lost topic: verifying a point, restoring a topic, reclaiming and rebuilding.
+//! This broker's extensions for a damaged backup or lost topic: verifying a point, restoring a topic,
+//! reclaiming and rebuilding.
 
 use std::ops::Range;
 
@@ -11,12 +12,12 @@ use uuid::Uuid;
 use super::tiering::origin;
 use crate::{Client, ClientError, PointOrigin, TopicPartition, Transport, check};
 
-/// Something that a restore point lacks.
+/// Records that are missing from a restore point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingRecords {
-    /// Unknown if a whole pack is lost.
+    /// The partition and offsets. `None` if a whole pack is lost.
     pub records: Option<(TopicPartition, Range<i64>)>,
-    /// What is wrong with which object.
+    /// A description of the missing or damaged object.
     pub cause: String,
 }
 
@@ -34,61 +35,55 @@ macro_rules! missing {
 /// The result of verifying a restore point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedPoint {
-    /// The point.
     pub origin: PointOrigin,
     /// The size of the records that were read.
     pub read_bytes: u64,
-    /// What it lacks.
     pub missing: Vec<MissingRecords>,
 }
 
 /// A topic that was restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredTopic {
-    /// The point that it comes from.
+    /// The restore point that the topic was restored from.
     pub origin: PointOrigin,
-    /// Its new id.
+    /// The new topic id.
     pub id: Uuid,
-    /// How many partitions it has.
     pub partitions: usize,
-    /// How many offsets they span.
+    /// The total number of offsets in all partitions.
     pub offsets: i64,
-    /// What they lack.
     pub missing: Vec<MissingRecords>,
 }
 
-/// Why a cluster is not the current owner of its backup.
+/// Describes why a cluster is not the current owner of its backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReclaimPlan {
     /// Whether another cluster has taken over. Otherwise this one's disks are older than the bucket.
     pub is_takeover: bool,
-    /// Whether this cluster's own points are gone.
+    /// Whether this cluster's own restore points have already been deleted.
     pub is_late: bool,
     /// The newest point of the other cluster.
     pub other: Option<PointOrigin>,
-    /// The tiered topics in it that this cluster does not know.
+    /// The tiered topics in that point that are unknown to this cluster.
     pub unknown_topics: Vec<String>,
 }
 
-/// An object or directory in the bucket that the cluster does not know.
+/// An object or directory in the bucket that the cluster does not reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuarantinedObject {
-    /// Its name.
     pub name: String,
-    /// The partition that it was found with.
+    /// The partition that the object is associated with.
     pub partition: Option<String>,
-    /// When it was first seen.
+    /// When the object was first seen.
     pub since_ms: Option<i64>,
     /// The earliest time of its deletion, unless it is kept indefinitely.
     pub deleted_after_ms: Option<i64>,
 }
 
-/// Offsets that a tiered partition lacked.
+/// A range of offsets that was missing from a tiered partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RebuiltRange {
-    /// The offsets.
     pub offsets: Range<i64>,
-    /// A generation of chunks that has them. `None` if they stay missing.
+    /// A generation of chunks that contains the offsets. `None` if they remain missing.
     pub generation: Option<u64>,
     /// Whether that generation is used.
     pub is_chosen: bool,
@@ -100,7 +95,7 @@ fn new_token() -> i64 {
 }
 
 impl<T: Transport> Client<T> {
-    /// Has a broker verify a point. `on_progress` gets the bytes read so far.
+    /// Verifies a restore point on a broker. `on_progress` receives the number of bytes read so far.
     pub async fn verify_restore_point(
         &self,
         request: VerifyRestorePointRequest<'_>,
@@ -127,7 +122,7 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Returns when the topic exists.
+    /// Restores a topic from a restore point, and waits until the topic exists.
     pub async fn restore_topic(
         &self,
         request: RestoreTopicRequest<'_>,
@@ -153,7 +148,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Makes the cluster the current owner of its backup again. `force`: even if the other cluster may be running.
+    /// Makes the cluster the current owner of its backup again. With `force`, does so even if the other
+    /// cluster may be running.
     pub async fn reclaim_backup(&self, force: bool, validate_only: bool) -> Result<ReclaimPlan, ClientError> {
         let mut connection = self.controller().await?;
         let response =
@@ -167,7 +163,7 @@ impl<T: Transport> Client<T> {
         })
     }
 
-    /// What the bucket has and the cluster does not know.
+    /// Lists the objects in the bucket that the cluster does not reference.
     pub async fn quarantined_objects(&self) -> Result<Vec<QuarantinedObject>, ClientError> {
         let mut connection = self.controller().await?;
         let response = connection.call(&ListQuarantineRequest::default()).await?;
@@ -185,7 +181,7 @@ impl<T: Transport> Client<T> {
         Ok(objects.collect())
     }
 
-    /// Has a partition's leader fill its missing offsets from these generations.
+    /// Makes a partition's leader rebuild its missing offsets from the chunks of `generations`.
     pub async fn rebuild_log(
         &self,
         leader: i32,

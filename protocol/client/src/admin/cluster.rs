@@ -18,7 +18,6 @@ const FIRST_VERSION_WITH_FENCED: i16 = 2;
 /// A cluster and its brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// The cluster id.
     pub id: String,
     /// The broker that accepts requests for the controller.
     pub controller: i32,
@@ -29,7 +28,6 @@ pub struct ClusterDescription {
 /// A registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterBroker {
-    /// The broker id.
     pub id: i32,
     /// `host:port`
     pub address: String,
@@ -42,7 +40,6 @@ pub struct ClusterBroker {
 /// A versioned cluster feature (KIP-584).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Feature {
-    /// The feature name.
     pub name: String,
     /// The finalized level.
     pub level: Option<i16>,
@@ -140,23 +137,26 @@ impl<T: Transport> Client<T> {
             .try_for_each(|result| check(action, result.error_code, result.error_message.as_deref()))
     }
 
-    /// Why a broker rejects produce requests. `None` if it accepts them, is unreachable, or is another implementation.
+    /// The reason that a broker rejects produce requests. `None` if it accepts them, is unreachable, or is
+    /// another implementation.
     pub async fn produce_refusal(&self, broker: i32) -> Result<Option<String>, ClientError> {
         self.broker_status(broker, PRODUCE_REFUSAL_CONFIG).await
     }
 
-    /// The same for the reason that tiered storage fails on a broker.
+    /// The reason that tiered storage is failing on a broker. `None` if it works, or the broker is
+    /// unreachable or another implementation.
     pub async fn tiering_failure(&self, broker: i32) -> Result<Option<String>, ClientError> {
         self.broker_status(broker, protocol::client::TIERING_FAILURE_CONFIG).await
     }
 
-    /// The number of partition directories that a broker has set aside; `None` if there are none.
+    /// The number of stray partition directories that a broker has quarantined; `None` if there are none.
     pub async fn stray_partitions(&self, broker: i32) -> Result<Option<usize>, ClientError> {
         let count = self.broker_status(broker, protocol::client::STRAY_PARTITIONS_CONFIG).await?;
         Ok(count.and_then(|count| count.parse().ok()))
     }
 
-    /// How many tiered replicas a broker still stores; `None` if there are none. Fails if it does not respond.
+    /// How many tiered replicas a broker still stores; `None` if there are none. Fails if it does not
+    /// respond.
     pub async fn tiered_replicas(&self, broker: i32) -> Result<Option<usize>, ClientError> {
         let count = self.broker_config(broker, protocol::client::TIERED_REPLICAS_CONFIG).await?;
         Ok(count.and_then(|count| count.parse().ok()))
@@ -181,7 +181,8 @@ impl<T: Transport> Client<T> {
         Ok(found.and_then(|config| config.value.as_deref()).map(str::to_owned))
     }
 
-    /// A [config](Self::broker_config) that reports a problem. A broker that does not respond has none.
+    /// Reads a [config](Self::broker_config) that reports a problem. Returns `None` if the broker does not
+    /// respond.
     async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
         match self.broker_config(broker, name).await {
             Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {

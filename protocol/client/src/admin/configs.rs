@@ -50,7 +50,6 @@ impl ResourceKind {
 /// A topic, broker, group or client metrics subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigResource {
-    /// The resource type.
     pub kind: ResourceKind,
     /// The name or id. Empty for the cluster-wide broker defaults.
     pub name: String,
@@ -68,23 +67,21 @@ impl std::fmt::Display for ConfigResource {
 /// One config of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// The config name.
     pub name: String,
     /// The value. `None` if it is sensitive or unset.
     pub value: Option<String>,
-    /// `topic`, `broker`, `all brokers`, `broker file`, `default`, `broker logger`, `client metrics`, `group` or `unknown`.
+    /// `topic`, `broker`, `all brokers`, `broker file`, `default`, `broker logger`, `client metrics`, `group`
+    /// or `unknown`.
     pub source: &'static str,
     /// Whether the value is set on this resource.
     pub is_own: bool,
     /// Whether it cannot be changed dynamically.
     pub is_read_only: bool,
-    /// Whether the value is sensitive.
     pub is_sensitive: bool,
     /// The type, such as `int` or `list`.
     pub kind: &'static str,
     /// Name, value and source of each level that sets the config, most specific first.
     pub synonyms: Vec<(String, Option<String>, &'static str)>,
-    /// The description.
     pub documentation: Option<String>,
 }
 
@@ -106,7 +103,6 @@ impl ConfigEntry {
 /// An operation of IncrementalAlterConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOperation {
-    /// Sets the value.
     Set,
     /// Removes the override.
     Unset,
@@ -130,9 +126,7 @@ impl ConfigOperation {
 /// A change to one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigChange {
-    /// The config name.
     pub name: String,
-    /// The operation.
     pub operation: ConfigOperation,
     /// The operand. Ignored for [`ConfigOperation::Unset`].
     pub value: String,

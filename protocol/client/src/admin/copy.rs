@@ -40,7 +40,8 @@ impl CopyResult {
 }
 
 impl<T: Transport> Client<T> {
-    /// The id and address of a broker that does not support CopyRecords, if there is one. Unreachable brokers are skipped.
+    /// The id and address of a broker that does not support CopyRecords, if there is one. Unreachable brokers
+    /// are skipped.
     pub async fn broker_without_copy_support(&self) -> Result<Option<(i32, String)>, ClientError> {
         for (id, address) in self.brokers().await? {
             match self.broker(id).await {
@@ -54,8 +55,9 @@ impl<T: Transport> Client<T> {
         Ok(None)
     }
 
-    /// Appends batches at their original offsets, with one request to each leader. Passes each partition's result to `visit`, or
-    /// `None` if it has no leader. A missing leader, a failed request or a retriable result marks `leaders` stale.
+    /// Appends batches at their original offsets, with one request to each leader. Passes each partition's
+    /// result to `visit`, or `None` if it has no leader. A missing leader, a failed request or a retriable
+    /// result marks `leaders` stale.
     pub async fn copy_batches(
         &self,
         leaders: &mut LeaderCache,

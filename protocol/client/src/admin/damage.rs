@@ -8,7 +8,7 @@ use protocol::messages::verify_log::VerifyLogRequest;
 
 use crate::{Client, ClientError, TopicPartition, Transport, check};
 
-/// What is wrong with a range of offsets.
+/// The kind of damage in a range of offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamageKind {
     /// The replica has lost these records.
@@ -22,7 +22,6 @@ pub enum DamageKind {
 /// Damaged offsets of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// What is wrong with them.
     pub kind: DamageKind,
     /// The first offset.
     pub start: i64,
@@ -47,20 +46,19 @@ impl fmt::Display for DamagedRange {
 /// A replica that is known to be damaged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamagedReplica {
-    /// Its partition.
     pub partition: TopicPartition,
-    /// Its broker.
     pub broker: i32,
-    /// Whether it leads, which means that no intact replica can.
+    /// Whether the replica is the leader, which implies that no intact replica can lead.
     pub is_leader: bool,
-    /// Empty while a compacted log is aligned with its leader's, after its repair.
+    /// Empty while a repaired compacted log is being aligned with the leader's.
     pub ranges: Vec<DamagedRange>,
     /// Why the log is offline, if it is.
     pub offline_reason: Option<String>,
 }
 
 impl<T: Transport> Client<T> {
-    /// The damaged replicas of a broker. Fails with [`ClientError::Unsupported`] for other implementations and older releases.
+    /// The damaged replicas of a broker. Fails with [`ClientError::Unsupported`] for other implementations
+    /// and older releases.
     pub async fn damaged_replicas(&self, broker: i32) -> Result<Vec<DamagedReplica>, ClientError> {
         let mut connection = self.broker(broker).await?;
         let response = connection.call(&DescribeLogDamageRequest::default()).await?;
@@ -84,7 +82,8 @@ impl<T: Transport> Client<T> {
         Ok(replicas.collect())
     }
 
-    /// Has a broker read all of its replica. Returns whether it was damaged; the broker may have repaired it since.
+    /// Makes a broker verify its entire replica. Returns whether it was damaged; the broker may have repaired
+    /// it since.
     pub async fn verify_log(&self, broker: i32, partition: &TopicPartition) -> Result<bool, ClientError> {
         let mut connection = self.broker(broker).await?;
         let mut request = VerifyLogRequest {
@@ -108,7 +107,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Has a leader give up on a range of records, or only check that it would. `force`: even if a replica that may have them is down.
+    /// Makes a leader accept the loss of a range of records. With `force`, it does so even if a replica that
+    /// may have them is down.
     pub async fn accept_log_loss(
         &self,
         leader: &DamagedReplica,

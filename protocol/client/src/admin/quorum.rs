@@ -15,7 +15,8 @@ const CONTROLLER_LISTENER: &str = "CONTROLLER";
 /// The topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// A voter is silent if its last fetch is this much older than the newest one. Kafka's followers fetch twice a second.
+/// A voter is unresponsive if its last fetch is this much older than the newest one. Kafka's followers fetch
+/// twice a second.
 const SILENCE_MS: i64 = 5000;
 
 /// The metadata quorum as its leader reports it.
@@ -32,14 +33,14 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Whether the leader has heard from a member lately.
+    /// Whether `member` is the leader or has fetched from it recently.
     pub fn is_responding(&self, member: &QuorumMember) -> bool {
         let latest_ms =
             self.members.iter().filter_map(|member| member.last_fetch_ms).max().unwrap_or_default();
         member.id == self.leader || member.last_fetch_ms.is_some_and(|ms| latest_ms - ms <= SILENCE_MS)
     }
 
-    /// The voters that the leader has not heard from lately.
+    /// The voters that have not fetched from the leader recently.
     pub fn silent_voters(&self) -> impl Iterator<Item = i32> {
         let is_silent = |member: &&QuorumMember| member.is_voter && !self.is_responding(member);
         self.members.iter().filter(is_silent).map(|member| member.id)
@@ -55,11 +56,9 @@ impl Quorum {
 /// A voter or an observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumMember {
-    /// The node id.
     pub id: i32,
     /// The directory id (KIP-853), or nil if the broker does not report it.
     pub directory: Uuid,
-    /// Whether it is a voter.
     pub is_voter: bool,
     /// The log end offset of its metadata log.
     pub log_end_offset: i64,
@@ -137,7 +136,7 @@ impl<T: Transport> Client<T> {
         check(|| format!("adding voter {id}"), response.error_code, response.error_message.as_deref())
     }
 
-    /// Forgets a controller that is no longer a voter.
+    /// Removes the registration of a controller that is no longer a voter.
     pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterControllerRequest { controller_id: id, ..Default::default() };
         let mut connection = self.controller().await?;

@@ -15,7 +15,6 @@ pub struct QuotaEntry {
 }
 
 impl<T: Transport> Client<T> {
-    /// All quotas.
     pub async fn quotas(&self) -> Result<Vec<QuotaEntry>, ClientError> {
         let mut connection = self.any().await?;
         let response = connection.call(&DescribeClientQuotasRequest::default()).await?;

@@ -22,7 +22,6 @@ pub type ReplicaAssignments = BTreeMap<TopicPartition, Vec<i32>>;
 /// A reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reassignment {
-    /// The partition.
     pub partition: TopicPartition,
     /// All current replicas.
     pub replicas: Vec<i32>,
@@ -35,7 +34,6 @@ pub struct Reassignment {
 /// The result of a leader election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Election {
-    /// The partition.
     pub partition: TopicPartition,
     /// NONE if a leader was elected, ELECTION_NOT_NEEDED if no election was necessary.
     pub code: ErrorCode,
@@ -94,10 +92,10 @@ impl<T: Transport> Client<T> {
         self.reassign(&moves).await?.into_values().collect()
     }
 
-    /// Those of the `started` reassignments that have ended, with the replicas that their partitions have now.
+    /// The reassignments in `started` that have finished, with the current replicas of their partitions.
     ///
-    /// The replicas differ from the target if another client has changed or canceled the reassignment. A deleted partition counts
-    /// as having reached its target.
+    /// The replicas differ from the target if another client has changed or canceled the reassignment. A
+    /// deleted partition counts as having reached its target.
     pub async fn finished_reassignments(
         &self,
         started: &ReplicaAssignments,

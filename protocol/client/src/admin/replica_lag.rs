@@ -1,4 +1,4 @@
-//! How far followers are behind their leaders.
+//! The replication lag of followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use crate::{Client, ClientError, Topic, TopicPartition, Transport};
 pub type FollowerLags = BTreeMap<TopicPartition, BTreeMap<i32, i64>>;
 
 impl<T: Transport> Client<T> {
-    /// The lag of the followers of `partitions`. Offline partitions are omitted, and so are replicas on brokers that are `down`,
-    /// unreachable, or unable to report their log end offsets.
+    /// The lag of the followers of `partitions`. Offline partitions are omitted, and so are replicas on
+    /// brokers that are `down`, unreachable, or unable to report their log end offsets.
     pub async fn follower_lags(
         &self,
         topics: &[Topic],

@@ -12,13 +12,12 @@ use crate::{Client, ClientError, Partial, PartitionsByBroker, Topic, TopicPartit
 /// A log directory of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDir {
-    /// The broker id.
     pub broker: i32,
     /// The path on the broker.
     pub path: String,
-    /// It has failed or is missing. The broker then reports no replicas for it.
+    /// Whether the directory has failed or is missing. The broker then reports no replicas for it.
     pub is_offline: bool,
-    /// It gets no new replicas.
+    /// Whether the directory is excluded from the placement of new replicas.
     pub is_cordoned: bool,
     /// The size of the volume, if the broker reports it.
     pub total_bytes: Option<u64>,
@@ -31,9 +30,7 @@ pub struct LogDir {
 /// The size of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaSize {
-    /// The partition.
     pub partition: TopicPartition,
-    /// The size of its log.
     pub bytes: u64,
 }
 
@@ -120,7 +117,8 @@ impl<T: Transport> Client<T> {
         Ok(!dirs.is_empty() && dirs.iter().all(|dir| dir.is_offline || dir.is_cordoned))
     }
 
-    /// Deletes the records before the given offsets (-1 is the high watermark) and returns the new log start offsets.
+    /// Deletes the records before the given offsets (-1 is the high watermark) and returns the new log start
+    /// offsets.
     pub async fn delete_records(
         &self,
         topic: &Topic,

@@ -1,7 +1,7 @@
 //! Replication throttles for reassignments (KIP-73), set the way `kafka-reassign-partitions` sets them.
 //!
-//! Each participating broker gets a leader rate and a follower rate. Each topic lists its existing replicas as throttled leaders
-//! and its new replicas as throttled followers. Brokers never throttle in-sync replicas.
+//! Each participating broker gets a leader rate and a follower rate. Each topic lists its existing replicas
+//! as throttled leaders and its new replicas as throttled followers. Brokers never throttle in-sync replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,8 +100,8 @@ impl<T: Transport> Client<T> {
         Ok(())
     }
 
-    /// Like [`Client::clear_throttle`] with retries, but only if no reassignment is known to be in progress: one started by
-    /// another client may depend on the same configs.
+    /// Like [`Client::clear_throttle`] with retries, but only if no reassignment is known to be in progress:
+    /// one started by another client may depend on the same configs.
     pub async fn clear_throttle_if_idle(&self, throttle: &Throttle) -> Result<(), ClientError> {
         match self.retry_reconnecting(async || self.reassignments().await).await {
             Ok(ongoing) if ongoing.is_empty() => {

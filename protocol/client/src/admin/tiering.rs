@@ -1,4 +1,5 @@
-//! This broker's extensions for tiered storage: restore points, restores of clusters, clones and remote sizes.
+//! This broker's extensions for tiered storage: restore points, restores of clusters, clones and remote
+//! sizes.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +19,9 @@ pub struct PointOrigin {
     pub owner: u64,
     /// The cluster's name; empty if unknown.
     pub name: String,
-    /// One of its machines; empty if unknown.
+    /// The host name of one of the cluster's nodes; empty if unknown.
     pub host: String,
-    /// When the logs were cut.
+    /// The time at which the point captured the logs.
     pub time_ms: i64,
 }
 
@@ -38,47 +39,44 @@ macro_rules! origin {
 }
 pub(super) use origin;
 
-/// A moment that a cluster can be restored to.
+/// A point in time to which a cluster can be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePoint {
-    /// Which one.
     pub origin: PointOrigin,
-    /// Whether the cluster that was asked has written it.
+    /// Whether the responding cluster wrote this point.
     pub is_own: bool,
     /// Whether all logs were saved.
     pub is_complete: bool,
 }
 
-/// What a restore brings back.
+/// The contents of the restore point that a restore uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePlan {
-    /// The point.
     pub origin: PointOrigin,
-    /// How many topics it has.
+    /// The number of topics in the point.
     pub topics: usize,
-    /// Those whose records were not uploaded.
+    /// Topics whose records were not uploaded.
     pub uncovered: Vec<String>,
-    /// Those that a partial point has missed.
+    /// Topics that an incomplete point did not fully capture.
     pub partial: Vec<String>,
-    /// Whether a dry run has found all chunks within its time.
+    /// Whether a dry run found all chunks within its time limit.
     pub has_all_chunks: bool,
 }
 
-/// How far a restore is.
+/// The progress of a cluster restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreProgress {
-    /// What the brokers have written.
+    /// The bytes that the brokers have written so far.
     pub done_bytes: u64,
-    /// What they write in all, as far as that is known.
+    /// The total bytes to write, as far as known.
     pub total_bytes: u64,
-    /// What is being retried.
+    /// The error that the restore is currently retrying after, if any.
     pub obstacle: Option<String>,
 }
 
 /// The remote part of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TieredLog {
-    /// Its size.
     pub remote_bytes: u64,
     /// The first offset on the leader's disk.
     pub local_start: i64,
@@ -139,7 +137,7 @@ impl<T: Transport> Client<T> {
         }))
     }
 
-    /// Returns the clone's id.
+    /// Clones the topic `source` as `name`, and returns the clone's topic id.
     pub async fn clone_topic(&self, source: &str, name: &str) -> Result<Uuid, ClientError> {
         let mut connection = self.controller().await?;
         let response = connection
@@ -149,7 +147,7 @@ impl<T: Transport> Client<T> {
             .map(|()| response.topic_id)
     }
 
-    /// The tiered partitions that these brokers lead. Those of a broker that cannot or may not tell are absent.
+    /// The tiered partitions that `brokers` lead. Brokers whose request fails or is denied are skipped.
     pub async fn tiered_logs(
         &self,
         brokers: &std::collections::BTreeSet<i32>,

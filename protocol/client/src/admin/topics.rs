@@ -17,7 +17,6 @@ const FIRST_DELETE_VERSION_WITH_IDS: i16 = 6;
 /// A topic to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// The topic name.
     pub name: String,
     /// The partition count, or `None` for the broker's default.
     pub partitions: Option<i32>,
@@ -47,7 +46,7 @@ impl Default for CreatedTopic {
 }
 
 impl<T: Transport> Client<T> {
-    /// Creates a topic. An existing topic is TOPIC_ALREADY_EXISTS.
+    /// Creates a topic. Fails with TOPIC_ALREADY_EXISTS if it exists.
     pub async fn create_topic(
         &self,
         topic: &NewTopic,
@@ -87,7 +86,7 @@ impl<T: Transport> Client<T> {
         })
     }
 
-    /// Deletes topics and returns a result for each. An unknown topic is UNKNOWN_TOPIC_OR_PARTITION.
+    /// Deletes topics and returns a result for each. An unknown topic yields UNKNOWN_TOPIC_OR_PARTITION.
     pub async fn delete_topics(
         &self,
         names: &[&str],

@@ -11,7 +11,6 @@ use crate::{Client, ClientError, Transport, check};
 /// A user with SCRAM credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScramUser {
-    /// The user name.
     pub name: String,
     /// Mechanism names with their iteration counts.
     pub mechanisms: Vec<(String, i32)>,
@@ -38,7 +37,8 @@ impl<T: Transport> Client<T> {
         Ok(users.collect())
     }
 
-    /// Sets a user's password. Only salted hashes are sent; each mechanism's salt is derived from the random `seed`.
+    /// Sets a user's password. Only salted hashes are sent; each mechanism's salt is derived from the random
+    /// `seed`.
     pub async fn set_password(
         &self,
         user: &str,

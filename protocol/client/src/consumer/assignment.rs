@@ -10,11 +10,12 @@ use crate::{LeaderCache, LogPosition, OffsetSpec, Topic, TopicPartition};
 pub(super) struct Position {
     /// The offset of the next record.
     pub(super) next: i64,
-    /// Where the partition ends, unless the consumer follows.
+    /// The offset at which to stop. Ignored with `follow`.
     pub(super) end: i64,
 }
 
-/// Reads the assigned partitions from their leaders, across leader changes and broker restarts. See [`Consumer::poll`].
+/// Reads the assigned partitions from their leaders, across leader changes and broker restarts. See
+/// [`Consumer::poll`].
 #[derive(Debug)]
 pub struct Consumer {
     pub(super) config: ConsumerConfig,

@@ -1,4 +1,4 @@
-//! What a poll reports to its caller.
+//! The events and errors of a poll.
 
 use protocol::records::{BatchError, Record};
 
@@ -10,14 +10,14 @@ pub enum ConsumerEvent<'a> {
     Record(&'a TopicPartition, &'a Record<'a>),
     /// A position was out of range and has been reset.
     OffsetReset {
-        /// The partition.
         partition: &'a TopicPartition,
         /// The offset that was out of range.
         from: i64,
         /// The new position.
         to: i64,
     },
-    /// This topic was deleted and created again. Its partitions restart at their log start offsets. Requires topic ids (Kafka 2.8).
+    /// This topic was deleted and created again. Its partitions restart at their log start offsets. Requires
+    /// topic ids (Kafka 2.8).
     TopicRecreated(&'a str),
     /// This poll has no more records, and may now back off. Handlers flush their output here.
     FetchesDone,
@@ -25,7 +25,7 @@ pub enum ConsumerEvent<'a> {
     WaitingForLeader(&'a ClientError),
 }
 
-/// Why a poll failed. `E` is the handler's error.
+/// A failed poll. `E` is the handler's error.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsumeError<E> {
     /// A request failed with an error that is not retriable, or until the retry timeout expired.
@@ -34,9 +34,7 @@ pub enum ConsumeError<E> {
     /// A record batch is corrupt.
     #[error("{partition}: invalid record batch: {source}")]
     InvalidBatch {
-        /// The partition.
         partition: TopicPartition,
-        /// What is wrong with the batch.
         source: BatchError,
     },
     /// The handler failed.

@@ -2,7 +2,7 @@
 //!
 //! | module | subject |
 //! |---|---|
-//! | `config`, `event` | settings; what a poll reports |
+//! | `config`, `event` | settings; the events and errors of a poll |
 //! | `assignment` | the partitions and their positions |
 //! | `poll` | looking up start offsets, fetching and decoding |
 //! | `recovery` | retries, offline partitions and metadata refreshes |

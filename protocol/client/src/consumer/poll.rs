@@ -14,14 +14,16 @@ use crate::{Client, ClientError, FetchRound, LogPosition, OffsetSpec, TopicParti
 pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 impl Consumer {
-    /// Fetches once from each leader and passes the records to `handle`. Call it until [`Consumer::is_finished`].
+    /// Fetches once from each leader and passes the records to `handle`. Call it until
+    /// [`Consumer::is_finished`].
     ///
-    /// After a retriable error it backs off and refreshes the metadata, so that the next poll retries. Available partitions are
-    /// read in the meantime.
+    /// After a retriable error it backs off and refreshes the metadata, so that the next poll retries.
+    /// Available partitions are read in the meantime.
     ///
     /// # Errors
-    /// A retriable error once polls have failed for the client's retry timeout. [`ClientError::NoLeader`] once partitions have
-    /// been offline that long and all others are at their end, unless the consumer follows. Any other error immediately.
+    /// A retriable error once polls have failed for the client's retry timeout. [`ClientError::NoLeader`]
+    /// once partitions have been offline that long and all others are at their end, unless the consumer
+    /// follows. Any other error immediately.
     pub async fn poll<E>(
         &mut self,
         client: &Client<impl Transport>,
@@ -143,7 +145,8 @@ impl Consumer {
     }
 }
 
-/// Passes the records of one partition's response to `handle`, and advances `position` past those that it accepted.
+/// Passes the records of one partition's response to `handle`, and advances `position` past those that it
+/// accepted.
 fn deliver<E>(
     config: &ConsumerConfig,
     partition: &TopicPartition,

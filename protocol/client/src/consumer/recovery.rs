@@ -1,4 +1,4 @@
-//! The end of a poll: whether to give up, back off or refresh the metadata.
+//! Error recovery at the end of a poll: failing, backing off or refreshing the metadata.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ const METADATA_MAX_AGE: Duration = Duration::from_secs(10);
 /// Longer than a leader election takes.
 const OFFLINE_REPORT_DELAY: Duration = Duration::from_secs(3);
 
-/// Times are on the transport's clock.
+/// The retry state of a consumer. Times are on the transport's clock.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
-    /// Since when every poll has found an offline partition.
+    /// The start of the current run of polls that found an offline partition.
     offline_since: Option<Duration>,
-    /// Since when every poll has had a retriable error.
+    /// The start of the current run of polls that had a retriable error.
     failing_since: Option<Duration>,
     is_outage_reported: bool,
     refreshed_at: Option<Duration>,
@@ -91,8 +91,9 @@ impl Consumer {
         unfinished.filter(|partition| self.leaders.leader(partition).is_none()).collect()
     }
 
-    /// Returns the topics that were recreated, whose assigned partitions start over. Call it before assigning committed offsets, or
-    /// they may be taken for offsets of a former topic.
+    /// Refreshes the metadata and returns the topics that were recreated, whose assigned partitions start
+    /// over. Call it before assigning committed offsets, or they may be mistaken for offsets of the deleted
+    /// topic.
     ///
     /// # Errors
     /// A retriable error after the client's retry timeout. Any other error immediately.
@@ -106,7 +107,8 @@ impl Consumer {
         Ok(self.update_metadata(topics, client.transport().now()))
     }
 
-    /// Returns the topics that were recreated. A deleted topic keeps its last metadata, so that its former leader reports the error.
+    /// Returns the topics that were recreated. A deleted topic keeps its last metadata, so that its former
+    /// leader reports the error.
     fn update_metadata(&mut self, topics: BTreeMap<String, Topic>, now: Duration) -> Vec<String> {
         let mut recreated = Vec::new();
         for (name, topic) in &topics {

@@ -26,10 +26,9 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 /// Kafka's default `max.poll.interval.ms`. JoinGroup and SyncGroup can block for this long.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What the members of a classic group consume.
+/// The topic and partitions that a classic group consumes.
 #[derive(Debug, Clone)]
 pub struct Subscription {
-    /// The topic name.
     pub topic: String,
     /// The partitions that the group leader distributes.
     pub partitions: Vec<i32>,
@@ -37,7 +36,8 @@ pub struct Subscription {
 
 /// This process as a member of a classic group. Heartbeats and commits both keep its session alive.
 ///
-/// The client id is also the name of the assignor, so the group can contain only members with the same client id.
+/// The client id is also the name of the assignor, so the group can contain only members with the same client
+/// id.
 #[derive(Debug)]
 pub struct ClassicMember {
     group: String,
@@ -54,7 +54,6 @@ impl ClassicMember {
         ClassicMember { group, subscription, id: String::new(), generation: -1, assigned: Vec::new() }
     }
 
-    /// The group id.
     pub fn group(&self) -> &str {
         &self.group
     }

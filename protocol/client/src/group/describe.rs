@@ -29,7 +29,6 @@ const FIRST_VERSION_WITH_TYPES: i16 = 5;
 /// An entry in a list of groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
-    /// The group id.
     pub id: String,
     /// `consumer`, `connect`, or empty.
     pub protocol_type: String,
@@ -44,7 +43,6 @@ pub struct GroupListing {
 /// A group and its members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// The group id.
     pub id: String,
     /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
@@ -56,7 +54,6 @@ pub struct GroupDescription {
     pub epochs: Option<(i32, i32)>,
     /// The coordinator's broker id.
     pub coordinator: i32,
-    /// The members.
     pub members: Vec<GroupMember>,
 }
 
@@ -87,11 +84,9 @@ impl GroupDescription {
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// The member id.
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The client id.
     pub client_id: String,
     /// The client's host as the broker reports it, which may start with a slash.
     pub client_host: String,
@@ -254,8 +249,8 @@ impl<T: Transport> Client<T> {
     }
 }
 
-/// Whether the coordinator may have `group` with this type. The console does not negotiate versions, and relies on this to avoid
-/// requests that an older node lacks.
+/// Whether the coordinator may have `group` with this type. The console does not negotiate versions, and
+/// relies on this to avoid requests that an older node lacks.
 pub(super) async fn is_listed(
     connection: &mut Connection<impl Stream>,
     group: &str,

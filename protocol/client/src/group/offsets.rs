@@ -49,7 +49,8 @@ impl<T: Transport> Client<T> {
         .await
     }
 
-    /// The committed offsets of several groups with the same coordinator, by group id. One request, not retried.
+    /// The committed offsets of several groups with the same coordinator, by group id. One request, not
+    /// retried.
     pub async fn committed_on(
         &self,
         coordinator: i32,
@@ -58,7 +59,8 @@ impl<T: Transport> Client<T> {
         fetch_batched(&mut *self.broker(coordinator).await?, groups).await
     }
 
-    /// Commits offsets as the member with this id and epoch. Without a member, the coordinator requires an empty group.
+    /// Commits offsets as the member with this id and epoch. Without a member, the coordinator requires an
+    /// empty group.
     pub async fn commit(
         &self,
         group: &str,
@@ -152,7 +154,8 @@ fn fetching(group: &str) -> String {
     format!("fetching offsets of group '{group}'")
 }
 
-/// Topic, partition index, error code, offset and metadata. The two response layouts have distinct types for these fields.
+/// Topic, partition index, error code, offset and metadata. The two response layouts have distinct types for
+/// these fields.
 type OffsetRow<'a> = (&'a str, i32, i16, i64, Option<&'a str>);
 
 fn collect_offsets<'a>(

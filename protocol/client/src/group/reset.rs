@@ -75,7 +75,8 @@ pub struct ResetPlan {
 }
 
 impl ResetPlan {
-    /// Adapts the plan to a share group. A reset to its current start offset is a change, because later records lose their state.
+    /// Adapts the plan to a share group. A reset to its current start offset is a change, because later
+    /// records lose their state.
     #[must_use]
     pub fn for_share_group(mut self) -> ResetPlan {
         for reset in self.partitions.values_mut() {
@@ -113,7 +114,8 @@ impl GroupDescription {
 }
 
 impl<T: Transport> Client<T> {
-    /// Plans a reset of `partitions` without changing anything. A partition whose offsets cannot be looked up stays unchanged.
+    /// Plans a reset of `partitions` without changing anything. A partition whose offsets cannot be looked up
+    /// stays unchanged.
     pub async fn plan_reset(
         &self,
         leaders: &PartitionsByBroker,
@@ -139,7 +141,8 @@ impl<T: Transport> Client<T> {
         })
     }
 
-    /// Sets the offsets of a group of any type that is known to have no members. An unused id becomes a consumer group.
+    /// Sets the offsets of a group of any type that is known to have no members. An unused id becomes a
+    /// consumer group.
     ///
     /// # Errors
     /// [`ClientError::GroupActive`], or any error that prevents checking for members.

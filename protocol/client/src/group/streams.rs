@@ -1,4 +1,5 @@
-//! Describes a streams group (KIP-1071) like a consumer group: each task appears as the partitions that it reads.
+//! Describes a streams group (KIP-1071) like a consumer group: each task appears as the partitions that it
+//! reads.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +75,8 @@ fn description(group: &DescribedGroup<'_>) -> GroupDescription {
 }
 
 impl<T: Transport> Client<T> {
-    /// A subtopology has as many tasks as its largest input has partitions. This removes the partitions that the smaller inputs lack.
+    /// A subtopology has as many tasks as its largest input has partitions. This removes the partitions that
+    /// the smaller inputs lack.
     pub(super) async fn retain_existing_partitions(
         &self,
         members: &mut [GroupMember],

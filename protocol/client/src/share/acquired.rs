@@ -23,11 +23,9 @@ pub enum Acknowledgement {
 
 /// A record that is locked for this consumer.
 pub struct ShareRecord<'a> {
-    /// Its partition.
     pub partition: &'a TopicPartition,
-    /// Its batch, which may also contain records of other consumers.
+    /// The record's batch, which may also contain records acquired by other consumers.
     pub batch: &'a BatchView<'a>,
-    /// The record.
     pub record: &'a Record<'a>,
     /// Deliveries so far, including this one.
     pub delivery_count: i16,
@@ -49,7 +47,8 @@ impl Runs {
     }
 }
 
-/// Passes the records in `acquired`, which are ranges with delivery counts, to `handle`. After an error, `runs` ends before the failed record.
+/// Passes the records in `acquired`, which are ranges with delivery counts, to `handle`. After an error,
+/// `runs` ends before the failed record.
 pub(super) fn deliver<E>(
     partition: &TopicPartition,
     batches: &[u8],

@@ -24,7 +24,8 @@ struct Round {
     failure: Option<ClientError>,
 }
 
-/// A member of a share group. Alternate [`ShareConsumer::poll`] and [`ShareConsumer::acknowledge`], and end with [`ShareConsumer::close`].
+/// A member of a share group. Alternate [`ShareConsumer::poll`] and [`ShareConsumer::acknowledge`], and end
+/// with [`ShareConsumer::close`].
 pub struct ShareConsumer<S> {
     member: ShareMember,
     leaders: LeaderCache,
@@ -73,10 +74,12 @@ impl<S: Stream> ShareConsumer<S> {
         client.retry(async || self.update_assignment(client).await, ClientError::is_retriable).await
     }
 
-    /// Fetches from the next leader, and passes the acquired records to `handle`. Its results are kept for [`ShareConsumer::acknowledge`].
+    /// Fetches from the next leader, and passes the acquired records to `handle`. Its results are kept for
+    /// [`ShareConsumer::acknowledge`].
     ///
     /// # Errors
-    /// A retriable error once no record has arrived for the client's retry timeout; polling may continue. Any other error immediately.
+    /// A retriable error once no record has arrived for the client's retry timeout; polling may continue. Any
+    /// other error immediately.
     pub async fn poll<E>(
         &mut self,
         client: &Client<impl Transport<Stream = S>>,
@@ -103,7 +106,8 @@ impl<S: Stream> ShareConsumer<S> {
         Ok(())
     }
 
-    /// Sends the acknowledgements of earlier polls, and waits for their confirmation. After an error, the records may be delivered again.
+    /// Sends the acknowledgements of earlier polls, and waits for their confirmation. After an error, the
+    /// records may be delivered again.
     pub async fn acknowledge(&mut self) -> Result<(), ClientError> {
         let mut result = Ok(());
         for session in self.sessions.values_mut() {

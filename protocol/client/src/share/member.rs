@@ -1,4 +1,4 @@
-//! Membership in a share group. An assignment applies at once, without revocation.
+//! Membership in a share group. An assignment takes effect immediately, without revocation.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use uuid::Uuid;
 use crate::group::{JOIN_EPOCH, LEAVE_EPOCH, is_fenced};
 use crate::{Client, ClientError, CoordinatorType, Transport, check};
 
-/// Kafka assigns nothing in its first response, so a member without partitions does not wait for the whole interval.
+/// Kafka assigns nothing in its first response, so a member without partitions does not wait for the whole
+/// interval.
 const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A topic id and a partition index.

@@ -1,7 +1,8 @@
 //! Share groups (KIP-932).
 //!
 //! - `consumer`: fetching from the assigned partitions, with retries;
-//! - `member`: heartbeats; `session`: the share session with one leader; `acquired`: the records of a response;
+//! - `member`: heartbeats; `session`: the share session with one leader; `acquired`: the records of a
+//!   response;
 //! - `offsets`: describing, resetting and deleting start offsets.
 
 mod acquired;

@@ -24,7 +24,7 @@ use crate::{
 /// A share group's progress in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// All records below it are finished. Kafka has none until the first acknowledgement.
+    /// All records below this offset are finished. Kafka reports none until the first acknowledgement.
     pub start_offset: Option<i64>,
     /// The unfinished records up to the end of the log, if known.
     pub lag: Option<i64>,
@@ -66,7 +66,8 @@ impl<T: Transport> Client<T> {
         .await
     }
 
-    /// The start offsets of several share groups with the same coordinator, by group id. One request, not retried.
+    /// The start offsets of several share groups with the same coordinator, by group id. One request, not
+    /// retried.
     pub async fn share_offsets_on(
         &self,
         coordinator: i32,
@@ -75,7 +76,8 @@ impl<T: Transport> Client<T> {
         describe(&mut *self.broker(coordinator).await?, groups).await
     }
 
-    /// Sets start offsets, and discards the state of all later records. The group is created if necessary, and must have no members.
+    /// Sets start offsets, and discards the state of all later records. The group is created if necessary,
+    /// and must have no members.
     pub async fn alter_share_offsets(
         &self,
         group: &str,

@@ -1,4 +1,5 @@
-//! The share session with one leader. It owns its connection, because the broker releases the session's records when that closes.
+//! The share session with one leader. It owns its connection, because the broker releases the session's
+//! records when that closes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +24,8 @@ const FIRST_VERSION_WITH_RECORD_LIMIT: i16 = 2;
 pub struct ShareFetchOptions {
     /// The number of records to acquire.
     pub max_records: i32,
-    /// Whether `max_records` is strict, which requires Kafka 4.2. Otherwise it is rounded up to the end of a batch.
+    /// Whether `max_records` is strict, which requires Kafka 4.2. Otherwise it is rounded up to the end of a
+    /// batch.
     pub record_limit: bool,
     /// The bytes to wait for.
     pub min_bytes: i32,
@@ -155,7 +157,8 @@ impl<S: Stream> ShareSession<S> {
         if self.has_unsent() { self.send_acknowledgements(member).await } else { Ok(()) }
     }
 
-    /// Releases the unacknowledged records. An error is ignored, because closing the connection has the same effect.
+    /// Releases the unacknowledged records. An error is ignored, because closing the connection has the same
+    /// effect.
     pub(super) async fn close(mut self, member: &ShareMember) {
         self.unsent.clear();
         self.epoch = CLOSE_EPOCH;

@@ -99,7 +99,8 @@ fn consumer(cluster: &Cluster, config: ConsumerConfig, offset: Option<i64>) -> C
     consumer
 }
 
-/// Polls until the consumer finishes or fails, or for twice the retry timeout. Returns the events and the error.
+/// Polls until the consumer finishes or fails, or for twice the retry timeout. Returns the events and the
+/// error.
 fn drain(cluster: &Cluster, consumer: &mut Consumer) -> (Vec<String>, Option<ClientError>) {
     let (client, deadline) = (cluster.client(), cluster.now.get() + 2 * TIMEOUT);
     let mut events = Vec::new();

@@ -1,4 +1,5 @@
-//! An in-memory cluster with virtual time. It serves ApiVersions, Metadata and FindCoordinator from its state; tests script the rest.
+//! An in-memory cluster with virtual time. It serves ApiVersions, Metadata and FindCoordinator from its
+//! state; tests script the rest.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +60,7 @@ fn without_length(segments: &[Bytes]) -> Bytes {
 
 pub enum Reply {
     Frame(Bytes),
-    /// No response: the request times out.
+    /// The request times out.
     Silence,
     Disconnect,
 }

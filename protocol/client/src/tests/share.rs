@@ -24,7 +24,7 @@ fn start() -> (Cluster, Client<Cluster>, ShareConsumer<MockStream>) {
     (cluster.clone(), cluster.client(), ShareConsumer::new("g", vec!["t".to_owned()]))
 }
 
-/// An error, or else the record at offset 0.
+/// Responds with the error `code`, or with the record at offset 0 if it is NONE.
 fn fetched(call: &Call, code: ErrorCode) -> Reply {
     let mut data = share_fetch::PartitionData { error_code: code.0, ..Default::default() };
     if code.is_none() {

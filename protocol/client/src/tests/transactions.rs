@@ -26,7 +26,8 @@ fn producers(call: &Call, producers: &[(i64, i64, i64)]) -> Reply {
     call.reply(&DescribeProducersResponse { topics, ..Default::default() })
 }
 
-/// Producer 1 has an open transaction in t-0. Its coordinator, broker 3, lists `partitions` of `t` in the transaction.
+/// Producer 1 has an open transaction in t-0. Its coordinator, broker 3, lists `partitions` of `t` in the
+/// transaction.
 fn cluster(partitions: &'static [i32]) -> Cluster {
     let cluster = Cluster::new(&[2]);
     cluster.coordinator.set(3);

@@ -1,7 +1,7 @@
 //! Aborting a transaction in one partition, without its coordinator.
 //!
-//! Doing this to a live transaction breaks atomicity, because its producer can still commit in the other partitions. Unless forced,
-//! the abort therefore requires proof that no coordinator has the transaction.
+//! Doing this to a live transaction breaks atomicity, because its producer can still commit in the other
+//! partitions. Unless forced, the abort therefore requires proof that no coordinator has the transaction.
 
 use protocol::acl::{PatternType, ResourceType};
 use protocol::client::text::printable;
@@ -31,7 +31,6 @@ pub enum AbortError {
     /// No open transaction starts at the given offset.
     #[error("no open transaction in {partition} starts at offset {start_offset}: {}", start_offsets_text(.open))]
     NotOpen {
-        /// The partition.
         partition: TopicPartition,
         /// The requested offset.
         start_offset: i64,
@@ -60,7 +59,8 @@ fn start_offsets_text(offsets: &[i64]) -> String {
     }
 }
 
-/// An open transaction that has been checked against the coordinators. Only [`Client::plan_abort`] creates one.
+/// An open transaction that has been checked against the coordinators. Only [`Client::plan_abort`] creates
+/// one.
 #[derive(Debug, Clone)]
 pub struct AbortPlan {
     leader: i32,
@@ -70,7 +70,6 @@ pub struct AbortPlan {
 }
 
 impl AbortPlan {
-    /// The transaction.
     pub fn transaction(&self) -> &OpenTransaction {
         &self.transaction
     }
@@ -89,7 +88,8 @@ impl AbortPlan {
 impl<T: Transport> Client<T> {
     /// Finds the open transaction that starts at `start_offset` and checks whether it hangs. Changes nothing.
     ///
-    /// With `force`, the plan is executable even if the transaction is live or the coordinators are unavailable.
+    /// With `force`, the plan is executable even if the transaction is live or the coordinators are
+    /// unavailable.
     pub async fn plan_abort(
         &self,
         leader: i32,
@@ -123,7 +123,8 @@ impl<T: Transport> Client<T> {
     pub async fn abort_transaction(&self, plan: &AbortPlan) -> Result<(), AbortError> {
         plan.check()?;
         let OpenTransaction { partition, start_offset, .. } = &plan.transaction;
-        // If it ended before the coordinators were consulted, the marker would abort the producer's next transaction.
+        // If it ended before the coordinators were consulted, the marker would abort the producer's next
+        // transaction.
         let open = self.open_transactions_in(plan.leader, partition).await?;
         if open.iter().all(|open| open.start_offset != *start_offset) {
             return Err(AbortError::Ended(plan.transaction.clone()));
@@ -163,7 +164,8 @@ impl<T: Transport> Client<T> {
         self.open_transactions(&leaders).await.complete()
     }
 
-    /// Whether ACLs let this principal describe every transactional id. If not, lists of transactions may be incomplete.
+    /// Whether ACLs let this principal describe every transactional id. If not, lists of transactions may be
+    /// incomplete.
     async fn may_describe_all_transactions(&self) -> Result<bool, ClientError> {
         let filter = AclFilter { resource_type: Some(ResourceType::TransactionalId), ..Default::default() };
         let acls = match self.acls(&filter).await {

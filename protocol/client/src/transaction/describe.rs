@@ -17,7 +17,6 @@ const FENCING_TIMEOUT_MS: i32 = 60_000;
 pub struct TransactionListing {
     /// The transactional id.
     pub id: String,
-    /// The producer id.
     pub producer_id: i64,
     /// The state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
@@ -48,7 +47,8 @@ pub struct TransactionDescription {
 type Descriptions = BTreeMap<String, Result<TransactionDescription, ClientError>>;
 
 impl<T: Transport> Client<T> {
-    /// The transactional ids in one of `states` and of one of `producer_ids`, sorted. An empty filter matches everything.
+    /// The transactional ids in one of `states` and of one of `producer_ids`, sorted. An empty filter matches
+    /// everything.
     pub async fn list_transactions(
         &self,
         states: &[String],
@@ -106,7 +106,7 @@ impl<T: Transport> Client<T> {
         Ok(listings.map(Ok).collect())
     }
 
-    /// Describes one transactional id. An unknown id is TRANSACTIONAL_ID_NOT_FOUND.
+    /// Describes one transactional id. Fails with TRANSACTIONAL_ID_NOT_FOUND if it is unknown.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
         let described = self.with_coordinator(CoordinatorType::Transaction, id, async |connection| {
             let mut results = describe(connection, -1, &[id]).await?;

@@ -1,5 +1,5 @@
-//! Hanging transactions: open in a partition but unknown to every coordinator, so that they block `read_committed` consumers
-//! indefinitely (KIP-664).
+//! Hanging transactions: open in a partition but unknown to every coordinator, so that they block
+//! `read_committed` consumers indefinitely (KIP-664).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +18,10 @@ const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 /// An open transaction in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// The partition.
     pub partition: TopicPartition,
     /// The first offset of the transaction.
     pub start_offset: i64,
-    /// The producer id.
     pub producer_id: i64,
-    /// The producer epoch.
     pub producer_epoch: i16,
     /// The epoch of the coordinator that wrote the producer's last marker in this partition, or -1.
     pub coordinator_epoch: i32,
@@ -40,11 +37,12 @@ impl OpenTransaction {
 }
 
 impl<T: Transport> Client<T> {
-    /// The hanging transactions whose producers have written nothing after `idle_since_ms`, sorted by partition and offset.
+    /// The hanging transactions whose producers have written nothing after `idle_since_ms`, sorted by
+    /// partition and offset.
     ///
     /// # Errors
-    /// A coordinator is unavailable: any open transaction could belong to it. Unavailable partition leaders only make the result
-    /// partial.
+    /// A coordinator is unavailable: any open transaction could belong to it. Unavailable partition leaders
+    /// only make the result partial.
     pub async fn hanging_transactions(
         &self,
         leaders: &PartitionsByBroker,
@@ -116,7 +114,8 @@ impl<T: Transport> Client<T> {
         Ok(open)
     }
 
-    /// For each open transaction, the transactional id whose transaction includes that partition; `None` if it hangs.
+    /// For each open transaction, the transactional id whose transaction includes that partition; `None` if
+    /// it hangs.
     pub(super) async fn transactional_ids(
         &self,
         open: &[OpenTransaction],

@@ -10,7 +10,8 @@ use protocol::wire::Message;
 
 use crate::{Client, ClientError, Connection, CoordinatorType, RETRY_BACKOFF, Transport, check};
 
-/// From this level of `transaction.version` on, Produce adds partitions and each transaction has its own epoch (KIP-890).
+/// From this level of `transaction.version` on, Produce adds partitions and each transaction has its own
+/// epoch (KIP-890).
 const IMPLICIT_ADD_LEVEL: i16 = 2;
 /// Versions of EndTxn that do not bump the epoch.
 const END_VERSIONS_WITHOUT_EPOCH: RangeInclusive<i16> = 0..=4;
@@ -21,9 +22,11 @@ const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 /// The backoff while the previous transaction completes: the Java client's `ADD_PARTITIONS_RETRY_BACKOFF_MS`.
 const CONCURRENT_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The producer of one transactional id, with a dedicated connection to its coordinator. The caller sends the record batches.
+/// The producer of one transactional id, with a dedicated connection to its coordinator. The caller sends the
+/// record batches.
 ///
-/// Requests are retried until the client's retry timeout expires. `on_retry` receives each error that is retried.
+/// Requests are retried until the client's retry timeout expires. `on_retry` receives each error that is
+/// retried.
 pub struct TransactionalProducer<T: Transport> {
     client: Client<T>,
     transactional_id: String,
@@ -51,7 +54,8 @@ impl Operation<'_> {
 }
 
 impl<T: Transport> TransactionalProducer<T> {
-    /// Obtains a producer id and epoch. This fences earlier producers of the id and aborts their open transaction.
+    /// Obtains a producer id and epoch. This fences earlier producers of the id and aborts their open
+    /// transaction.
     pub async fn init(
         client: Client<T>,
         transactional_id: &str,
@@ -75,7 +79,8 @@ impl<T: Transport> TransactionalProducer<T> {
         self.id_and_epoch
     }
 
-    /// Whether Produce requests add their partitions to the transaction. If not, they must use version 11 or lower.
+    /// Whether Produce requests add their partitions to the transaction. If not, they must use version 11 or
+    /// lower.
     pub fn adds_partitions_implicitly(&self) -> bool {
         self.adds_partitions_implicitly
     }

@@ -1,11 +1,10 @@
-//! Codec ids and names, and what can go wrong with compressed bytes.
+//! Codec ids and names, and compression errors.
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
-/// A codec as bits 0-2 of a record batch's attributes name it.
+/// The compression codec in bits 0-2 of a record batch's attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
-    /// The records stand in the batch as they are.
     #[default]
     None,
     /// One or more gzip members (RFC 1952).
@@ -22,7 +21,7 @@ impl Compression {
     /// All codecs in the order of their ids.
     pub const ALL: [Compression; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec with this id in a batch's attributes; `None` for the ids 5-7, which nobody has defined.
+    /// The codec with this id in a batch's attributes; `None` for the undefined ids 5-7.
     pub fn from_id(id: u8) -> Option<Compression> {
         Self::ALL.get(usize::from(id)).copied()
     }
@@ -32,7 +31,7 @@ impl Compression {
         self as u8
     }
 
-    /// Kafka's name, as `compression.type` of a producer or topic spells it, with "none" for no compression.
+    /// The name used in `compression.type`, with "none" for no compression.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -43,7 +42,8 @@ impl Compression {
         }
     }
 
-    /// The level used when none is configured (`compression.<codec>.level`'s default), for codecs that have levels.
+    /// The level used when none is configured (`compression.<codec>.level`'s default), for codecs that have
+    /// levels.
     pub fn default_level(self) -> Option<i32> {
         match self {
             Self::Gzip => Some(-1),
@@ -53,7 +53,7 @@ impl Compression {
         }
     }
 
-    /// The levels that Kafka's `compression.<codec>.level` admits; gzip admits -1 (zlib's default) besides.
+    /// The valid range of Kafka's `compression.<codec>.level`. gzip also accepts -1 (zlib's default).
     pub fn levels(self) -> Option<RangeInclusive<i32>> {
         match self {
             Self::Gzip => Some(1..=9),
@@ -70,7 +70,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// A name that is none of Kafka's codecs.
+/// An unrecognized codec name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression {0:?}: expected none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCompression(pub String);
@@ -90,31 +90,27 @@ impl FromStr for Compression {
     }
 }
 
-/// Why compressed bytes could not be read, or bytes could not be compressed.
+/// A compression or decompression failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
-    /// The bytes are not what the codec writes.
+    /// The input is not valid for the codec.
     #[error("corrupt {codec} data: {reason}")]
     Damaged {
-        /// The codec that the bytes claim.
         codec: Compression,
-        /// What was found.
         reason: String,
     },
-    /// More came out than the caller allowed. Nothing beyond the limit was kept.
+    /// The output exceeds the caller's limit. Nothing beyond the limit was kept.
     #[error("decompressed {codec} data exceeds {limit} bytes")]
     TooLarge {
-        /// The codec of the bytes.
         codec: Compression,
-        /// The limit in bytes that was passed.
+        /// The exceeded limit, in bytes.
         limit: usize,
     },
-    /// The codec's library refused to compress (out of memory, or a level that it does not know).
+    /// The codec library failed to compress: it is out of memory, or the level is invalid.
     #[error("{codec} compression failed: {reason}")]
     Compress {
-        /// The codec that was asked for.
         codec: Compression,
-        /// The library's words.
+        /// The library's error message.
         reason: String,
     },
 }

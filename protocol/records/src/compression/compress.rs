@@ -1,15 +1,15 @@
-//! From plain bytes to a codec's framing.
+//! One-shot compression of a buffer.
 
 use super::{Compression, CompressionError, gzip, lz4, snappy, zstd};
 
 /// Compresses all of `input` with `codec` and appends the result to `out`.
 ///
-/// `level` is the codec's own scale ([`Compression::levels`]); `None` means [`Compression::default_level`]. Snappy has
-/// no levels. LZ4 has one effort here whatever the level says: the high-compression variants are not implemented, and
-/// the format is the same for every reader.
+/// `level` is on the codec's own scale ([`Compression::levels`]); `None` means
+/// [`Compression::default_level`]. Snappy has no levels. LZ4 ignores the level: the high-compression variants
+/// are not implemented, which does not affect the format.
 ///
 /// # Errors
-/// [`CompressionError::Compress`] if the codec's library refuses.
+/// [`CompressionError::Compress`] if the codec library fails.
 pub fn compress(
     codec: Compression,
     level: Option<i32>,

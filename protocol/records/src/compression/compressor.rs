@@ -1,4 +1,4 @@
-//! From plain bytes to a codec's framing, piece by piece, into a result that may not grow beyond a limit.
+//! Streaming compression with a limit on the output size.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,8 @@ use lz4_flex::frame::FrameEncoder;
 
 use super::{Compression, CompressionError, gzip, lz4, snappy, zstd};
 
-/// Compresses what it is given and stops as soon as the result is larger than it may be: memory is the result so far, one block, and the codec's own window.
+/// A streaming compressor that fails as soon as its output exceeds a limit. It holds the output so far, one
+/// block and the codec's window in memory.
 pub struct Compressor {
     encoder: Encoder,
     codec: Compression,
@@ -23,10 +24,11 @@ enum Encoder {
 }
 
 impl Compressor {
-    /// Appends to `out`, which may come to `max_bytes` with what it holds already. `level` as for `compress`.
+    /// Creates a compressor that appends to `out`. `max_bytes` includes the existing contents of `out`.
+    /// `level` is as for `compress`.
     ///
     /// # Errors
-    /// [`CompressionError::Compress`] for a level that the codec does not know.
+    /// [`CompressionError::Compress`] if the level is invalid for the codec.
     pub fn new(
         codec: Compression,
         level: Option<i32>,
@@ -44,10 +46,10 @@ impl Compressor {
         Ok(Self { encoder, codec, max_bytes })
     }
 
-    /// Takes the next piece.
+    /// Compresses the next chunk of input.
     ///
     /// # Errors
-    /// [`CompressionError::TooLarge`] if the result has no room for it; [`CompressionError::Compress`].
+    /// [`CompressionError::TooLarge`] if the output would exceed the limit; [`CompressionError::Compress`].
     pub fn write(&mut self, piece: &[u8]) -> Result<(), CompressionError> {
         let written = match &mut self.encoder {
             Encoder::Plain(out) => out.write_all(piece),
@@ -59,7 +61,7 @@ impl Compressor {
         written.map_err(|error| failure(self.codec, self.max_bytes, &error))
     }
 
-    /// The whole result.
+    /// Flushes the encoder and returns the output.
     ///
     /// # Errors
     /// As [`write`](Self::write).
@@ -82,7 +84,7 @@ fn failure(codec: Compression, max_bytes: usize, error: &io::Error) -> Compressi
     }
 }
 
-/// Bytes that refuse to become more than they may.
+/// A buffer whose writes fail once it would exceed `max_bytes`.
 struct Bounded {
     out: Vec<u8>,
     max_bytes: usize,
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
     use crate::compression::decompress_bounded;
 
-    /// Bytes that no codec makes much smaller.
+    /// Incompressible pseudorandom bytes.
     fn noise(len: usize) -> Vec<u8> {
         let mut state = 1u64;
         let mut next = || {

@@ -1,46 +1,48 @@
-//! From a codec's framing to plain bytes, in blocks or whole, never more than the caller allows.
+//! Streaming and one-shot decompression with a limit on the output size.
 
 use super::{Compression, CompressionError, gzip, lz4, snappy, zstd};
 
-/// How much may come out of compressed bytes.
+/// A limit on the decompressed size.
 ///
-/// The bound for a given input is `max_bytes`, and no more than `max_ratio` times the input's size once the output is
-/// larger than [`DecompressionLimit::FREE_BYTES`]: constant data compresses very well in honest hands too, so a ratio
-/// alone proves nothing while the output is small.
+/// The output never exceeds `max_bytes`. Above [`DecompressionLimit::RATIO_EXEMPT_BYTES`], it is also limited
+/// to `max_ratio` times the input size. Small outputs are exempt, because legitimate repetitive data also
+/// compresses very well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecompressionLimit {
-    /// Bytes that may come out, whatever went in.
+    /// The absolute limit on the output.
     pub max_bytes: usize,
-    /// Bytes that may come out for each byte that went in.
+    /// The maximum number of output bytes per input byte.
     pub max_ratio: usize,
 }
 
 impl DecompressionLimit {
-    /// Below this many bytes of output the ratio is not looked at.
+    /// The output size up to which `max_ratio` is not enforced.
     pub const FREE_BYTES: usize = 16 << 20;
 
-    /// Only a bound in bytes.
+    /// An absolute limit without a ratio limit.
     pub fn bytes(max_bytes: usize) -> Self {
         Self { max_bytes, max_ratio: usize::MAX }
     }
 
-    /// The bytes that may come out of `compressed_len` bytes.
+    /// The maximum output size for `compressed_len` bytes of input.
     pub fn for_input(self, compressed_len: usize) -> usize {
         self.max_bytes.min(compressed_len.saturating_mul(self.max_ratio).max(Self::FREE_BYTES))
     }
 }
 
 impl Default for DecompressionLimit {
-    /// 128 MiB and 2000 times the input: above gzip's possible 1032:1, and a tenth of a second of work at most.
+    /// 128 MiB and 2000 times the input: above gzip's possible 1032:1, and a tenth of a second of work at
+    /// most.
     fn default() -> Self {
         Self { max_bytes: 128 << 20, max_ratio: 2000 }
     }
 }
 
-/// Reads compressed bytes block by block: [`fill`](Self::fill) shows what has been decompressed and not yet consumed.
+/// A streaming decompressor. [`fill`](Self::fill) returns the bytes that are decompressed but not yet
+/// consumed.
 ///
-/// Memory is one block of the codec (32-64 KiB as Kafka's clients write them, at most a small multiple of the input)
-/// plus the codec's own window.
+/// Memory is one block of the codec (32-64 KiB as Kafka's clients write them, at most a small multiple of the
+/// input) plus the codec's own window.
 pub struct Decompressor<'a> {
     source: Source<'a>,
     codec: Compression,
@@ -58,10 +60,10 @@ enum Source<'a> {
 }
 
 impl<'a> Decompressor<'a> {
-    /// Starts to read `input`; at most `limit` bytes will come out.
+    /// Creates a decompressor for `input` that yields at most `limit` bytes.
     ///
     /// # Errors
-    /// [`CompressionError::Damaged`] if the framing's header is wrong.
+    /// [`CompressionError::Corrupt`] if the frame header is invalid.
     pub fn new(codec: Compression, input: &'a [u8], limit: usize) -> Result<Self, CompressionError> {
         let source = match codec {
             Compression::None => Source::Plain(input),
@@ -73,10 +75,10 @@ impl<'a> Decompressor<'a> {
         Ok(Self { source, codec, allowance: limit, limit })
     }
 
-    /// The bytes that are ready; empty only at the end.
+    /// Returns the next decompressed bytes. The result is empty only at the end of the input.
     ///
     /// # Errors
-    /// [`CompressionError`] if the input is damaged, cut, or expands beyond the limit.
+    /// [`CompressionError`] if the input is corrupt or truncated, or expands beyond the limit.
     pub fn fill(&mut self) -> Result<&[u8], CompressionError> {
         let ready = match &mut self.source {
             Source::Plain(rest) => rest,
@@ -91,7 +93,7 @@ impl<'a> Decompressor<'a> {
         Ok(ready)
     }
 
-    /// Marks the first `len` of the bytes that [`fill`](Self::fill) showed as read.
+    /// Marks the first `len` bytes returned by [`fill`](Self::fill) as consumed.
     pub fn consume(&mut self, len: usize) {
         self.allowance -= len;
         match &mut self.source {
@@ -107,7 +109,7 @@ impl<'a> Decompressor<'a> {
 /// Decompresses all of `input` into one buffer of at most `limit` bytes.
 ///
 /// # Errors
-/// [`CompressionError::Damaged`] or [`CompressionError::TooLarge`].
+/// [`CompressionError::Corrupt`] or [`CompressionError::TooLarge`].
 pub fn decompress_bounded(
     codec: Compression,
     input: &[u8],

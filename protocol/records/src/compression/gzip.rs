@@ -1,4 +1,4 @@
-//! gzip members, one after another, as Java's `GZIPInputStream` reads them.
+//! The gzip codec: concatenated members, as Java's `GZIPInputStream` reads them.
 
 use std::io::{BufRead, BufReader, Write};
 
@@ -6,7 +6,7 @@ use flate2::{Compression as Level, bufread::MultiGzDecoder, write::GzEncoder};
 
 use super::{Compression, CompressionError};
 
-/// Decompressed bytes kept at a time.
+/// The size of the buffer for decompressed data.
 const BLOCK_BYTES: usize = 32 << 10;
 
 /// Reads gzip members block by block.
@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The library's idea of a level on Kafka's scale.
+/// Converts Kafka's compression level to flate2's.
 pub(super) fn level(level: Option<i32>) -> Result<Level, CompressionError> {
     match level {
         None | Some(-1) => Ok(Level::default()),

@@ -1,12 +1,14 @@
-//! LZ4 frames as Kafka's `KafkaLZ4BlockInputStream` accepts them: version 1, independent blocks, no dictionary.
+//! LZ4 frames as Kafka's `KafkaLZ4BlockInputStream` accepts them: version 1, independent blocks, no
+//! dictionary.
 //!
 //! ```text
 //! frame  = magic u32, FLG, BD, [content size u64], header checksum u8, block*, end mark u32 = 0, [content checksum u32]
-//! block  = length u32 (top bit: stored as it is), bytes, [block checksum u32]
+//! block  = length u32 (top bit: uncompressed), bytes, [block checksum u32]
 //! ```
-//! All integers are little-endian; checksums are xxHash32. Frames with dependent blocks are refused as Kafka refuses
-//! them: no Java consumer could read them. The reader is ours because a general one allocates whole blocks of up to
-//! 4 MiB on the word of a header; this one never more than a small multiple of the bytes that are there.
+//! All integers are little-endian; checksums are xxHash32. As in Kafka, frames with dependent blocks are
+//! rejected, because Java consumers cannot read them. The reader is custom because a general-purpose one
+//! allocates whole blocks of up to 4 MiB based on the header alone. This one allocates at most a small
+//! multiple of the input size.
 
 use std::{hash::Hasher, io::Write};
 
@@ -24,10 +26,10 @@ const CONTENT_SIZE: u8 = 0b0000_1000;
 const CONTENT_CHECKSUM: u8 = 0b0000_0100;
 const RESERVED_OR_DICTIONARY: u8 = 0b0000_0011;
 const STORED: u32 = 1 << 31;
-/// One byte of an LZ4 block stands for at most 255 bytes of output.
+/// One byte of an LZ4 block expands to at most 255 bytes.
 const MAX_EXPANSION: usize = 255;
 
-/// Reads block by block.
+/// Decompresses an LZ4 frame one block at a time.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     flags: u8,
@@ -39,10 +41,10 @@ pub(super) struct Reader<'a> {
     finished: bool,
 }
 
-/// Where the current block's plain bytes are.
+/// The location of the current block's uncompressed bytes.
 enum Block<'a> {
     Stored(&'a [u8]),
-    /// So many at the front of the buffer.
+    /// The number of valid bytes at the start of `buffer`.
     Decompressed(usize),
 }
 
@@ -168,16 +170,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a frame's header checksum covers.
+/// The bytes that a frame's header checksum covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lz4HeaderChecksum {
-    /// The descriptor, as the format says.
+    /// The frame descriptor, as the LZ4 specification requires.
     Standard,
-    /// The magic number as well: a fault of Kafka's first clients with LZ4 (KAFKA-3160), which stayed the rule in messages of format v0.
+    /// The magic number and the descriptor. This bug of Kafka's first LZ4 clients (KAFKA-3160) is required in
+    /// message format v0.
     WithMagic,
 }
 
-/// Writes the header checksum of a frame anew. What is too short to have one is left as it is.
+/// Recomputes the header checksum of a frame. Does nothing if the frame is too short to have one.
 pub fn seal_lz4_header(frame: &mut [u8], covers: Lz4HeaderChecksum) {
     let Some(flags) = frame.get(4) else { return };
     let end = if flags & CONTENT_SIZE != 0 { 14 } else { 6 };
@@ -195,7 +198,7 @@ fn damaged(reason: impl std::fmt::Display) -> CompressionError {
     CompressionError::damaged(Compression::Lz4, reason)
 }
 
-/// Writes a frame as Kafka's clients do.
+/// A frame encoder with the settings of Kafka's clients.
 pub(super) fn encoder<W: Write>(out: W) -> FrameEncoder<W> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     FrameEncoder::with_frame_info(info, out)

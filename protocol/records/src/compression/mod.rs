@@ -3,13 +3,13 @@
 //! | file | owns |
 //! |---|---|
 //! | `codec` | [`Compression`], the codec ids and names; [`CompressionError`] |
-//! | `compress` | `compress`: a whole payload into a codec's framing |
-//! | `compressor` | [`Compressor`]: piece by piece into a result of bounded size |
-//! | `decompress` | [`Decompressor`]: block after block in bounded memory; [`decompress_bounded`]: into one buffer |
+//! | `compress` | `compress`: one-shot compression |
+//! | `compressor` | [`Compressor`]: streaming compression with a bounded output size |
+//! | `decompress` | [`Decompressor`]: streaming, in bounded memory; [`decompress_bounded`]: into one buffer |
 //! | `gzip`, `snappy`, `lz4`, `zstd` | one framing each |
 //!
-//! Compressed bytes come from strangers. So every reader works in blocks, counts what comes out against a limit
-//! that the caller gives, and never allocates for a length only because somebody declared it.
+//! Compressed data is untrusted. Every reader therefore works in blocks, counts its output against the
+//! caller's limit, and never allocates based on a declared length alone.
 
 mod codec;
 mod compress;

@@ -4,8 +4,9 @@
 //! stream = header chunk*            header = 82 'SNAPPY' 00, version i32, lowest compatible version i32
 //! chunk  = length i32, one raw snappy block of that length
 //! ```
-//! All integers are big-endian. A header may come again where a chunk could start (streams that were joined). Input
-//! that does not start with the header is one raw snappy block: some clients write that, and Java's reader takes it.
+//! All integers are big-endian. The header may recur at any chunk boundary (concatenated streams). Input that
+//! does not start with the header is one raw snappy block: some clients write that, and Java's reader accepts
+//! it.
 
 use std::io::{self, Write};
 
@@ -14,12 +15,12 @@ use super::{Compression, CompressionError};
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const HEADER_BYTES: usize = 16;
 const HEADER: [u8; HEADER_BYTES] = *b"\x82SNAPPY\0\x00\x00\x00\x01\x00\x00\x00\x01";
-/// Plain bytes per chunk, as Java writes them.
+/// Uncompressed bytes per chunk, as in Java.
 const CHUNK_BYTES: usize = 32 << 10;
-/// No snappy element yields more: a copy of 64 bytes costs 3.
+/// The maximum expansion ratio of any snappy element: a 64-byte copy is encoded in 3 bytes.
 const MAX_EXPANSION: usize = 22;
 
-/// Reads chunk by chunk.
+/// Decompresses a snappy stream one chunk at a time.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
     framed: bool,
@@ -46,7 +47,7 @@ impl<'a> Reader<'a> {
         self.consumed += len;
     }
 
-    /// The next chunk, or nothing where a header stood instead.
+    /// Returns the next chunk, or `None` after skipping a header.
     fn next_chunk(&mut self) -> Result<Option<&'a [u8]>, CompressionError> {
         if self.rest.starts_with(&MAGIC) {
             self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| damaged("truncated header"))?;
@@ -110,12 +111,12 @@ fn compress_chunk(
     Ok(())
 }
 
-/// Writes the same piece by piece.
+/// A streaming writer for the same format as `compress`.
 pub(super) struct Writer<W> {
     out: W,
     encoder: snap::raw::Encoder,
     has_header: bool,
-    /// Plain bytes that are no whole chunk yet.
+    /// Uncompressed bytes that do not fill a chunk yet.
     gathered: Vec<u8>,
     compressed: Vec<u8>,
 }

@@ -1,8 +1,9 @@
-//! zstd frames, one after another.
+//! The zstd codec: concatenated frames.
 //!
-//! Contexts cost more to create than a small batch costs to decompress, so each thread keeps one of each kind. The
-//! window that a frame's header declares (up to 128 MiB, which Java's level 22 really writes) is address space that
-//! the library asks for; only the part that decompressed bytes fill becomes memory, and the caller's limit bounds that.
+//! Creating a context costs more than decompressing a small batch, so each thread caches one decoder and one
+//! encoder. The library reserves address space for the window that a frame header declares (up to 128 MiB,
+//! which Java writes at level 22). Only the part that decompressed bytes fill becomes resident, and the
+//! caller's limit bounds that.
 
 use std::{cell::RefCell, io::Write};
 
@@ -13,9 +14,9 @@ use zstd::{
 
 use super::{Compression, CompressionError};
 
-/// Decompressed bytes kept at a time: one zstd block at most.
+/// The size of the buffer for decompressed data: at most one zstd block.
 const BLOCK_BYTES: usize = 64 << 10;
-/// A decoder that has seen more output than this is not kept: its window may be large.
+/// A decoder that has produced more output than this is not cached, because its window may be large.
 const KEPT_DECODER_BYTES: usize = 8 << 20;
 
 thread_local! {
@@ -35,7 +36,7 @@ pub(super) struct Reader<'a> {
     ready: usize,
     consumed: usize,
     total: usize,
-    /// At the end of a frame (or before the first one): the only place where the input may end.
+    /// Whether the reader is at a frame boundary, the only position where the input may end.
     between_frames: bool,
 }
 
@@ -92,7 +93,7 @@ fn damaged(reason: impl std::fmt::Display) -> CompressionError {
     CompressionError::damaged(Compression::Zstd, reason)
 }
 
-/// Writes one frame piece by piece.
+/// A streaming writer for one frame.
 pub(super) type Writer<W> = zstd::stream::write::Encoder<'static, W>;
 
 pub(super) fn writer<W: Write>(wanted: Option<i32>, out: W) -> Result<Writer<W>, CompressionError> {

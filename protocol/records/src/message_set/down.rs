@@ -1,4 +1,4 @@
-//! From record batches to message sets.
+//! Down-conversion of record batches to message sets.
 
 use bytes::Bytes;
 
@@ -6,41 +6,42 @@ use super::message::{Magic, Message};
 use crate::compression::{Compression, Compressor, Lz4HeaderChecksum, seal_lz4_header};
 use crate::records::{BatchError, BatchView, Record, RecordIter, TimestampType, decompress, iter_batches};
 
-/// Messages are compressed in pieces of about this size.
+/// Messages are passed to the compressor in chunks of about this size.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// What [`down_convert`] is asked for.
+/// The parameters of [`down_convert`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DownConversion {
     /// The format that the consumer reads.
     pub magic: Magic,
-    /// Where the consumer is: it may be in the middle of a batch.
+    /// The fetch offset, which may be in the middle of a batch.
     pub first_offset: i64,
-    /// Most bytes of the message set. The first message, or wrapper, may be larger.
+    /// The size limit of the message set. The first message or wrapper may exceed it.
     pub max_bytes: usize,
-    /// What the records of one batch may come to when they are decompressed.
+    /// The limit on the decompressed size of one batch.
     pub max_plain_bytes: usize,
 }
 
-/// A message set made of batches.
+/// The result of a down-conversion.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Converted {
-    /// The messages; empty if none of the batches has a record that old consumers see.
+    /// The encoded messages; empty if no batch has a record that is visible to old consumers.
     pub message_set: Vec<u8>,
-    /// Where to go on: everything below is in the message set, or nothing for the consumer.
+    /// The offset to continue from. Every record below it is in the message set or is not visible to the
+    /// consumer.
     pub next_offset: i64,
-    /// Records in the message set.
     pub record_count: usize,
 }
 
-/// The records of `slices`, each of which is one or several whole batches, as messages.
+/// Converts `slices`, each of which holds one or more complete batches, to a message set.
 ///
-/// Control records are left out, and headers dropped. A compressed batch becomes a wrapper in the same codec, whole even if the consumer is in its
-/// middle: it passes over what it has. Of plain batches it gets only what it has not: some clients rely on that.
+/// Control records and record headers are dropped. A compressed batch becomes a wrapper with the same codec,
+/// including records below the fetch offset, which the consumer skips. In uncompressed batches those records
+/// are omitted, because some clients rely on that.
 ///
 /// # Errors
-/// [`BatchError::UnsupportedCompression`] if the first batch that matters is compressed with zstd, which message sets never are; a later one just ends the
-/// set. Other errors mean that a batch is damaged.
+/// [`BatchError::UnsupportedCompression`] if the first batch to convert uses zstd, which message sets do not
+/// support; a later zstd batch only ends the set. Other errors mean that a batch is corrupt.
 pub fn down_convert(slices: &[Bytes], wanted: DownConversion) -> Result<Converted, BatchError> {
     let mut set = MessageSet { wanted, out: Vec::new(), next_offset: wanted.first_offset, record_count: 0 };
     for batch in slices.iter().flat_map(|slice| iter_batches(slice)) {
@@ -73,12 +74,12 @@ struct MessageSet {
 }
 
 impl MessageSet {
-    /// Whether so many bytes more are within the limit, or the first ones.
+    /// Whether `bytes` more fit within the limit. The first message always fits.
     fn has_room(&self, bytes: usize) -> bool {
         self.out.is_empty() || self.out.len() + bytes <= self.wanted.max_bytes
     }
 
-    /// Adds each record as a message of its own; false if one had no room.
+    /// Adds each record as a separate message. Returns false if one did not fit.
     fn add_plain(&mut self, batch: &BatchView<'_>) -> Result<bool, BatchError> {
         for record in RecordIter::new(batch, batch.payload()) {
             let record = record?;
@@ -96,7 +97,7 @@ impl MessageSet {
         Ok(true)
     }
 
-    /// Adds all records as one wrapper; false if it had no room.
+    /// Adds all records as one wrapper. Returns false if it did not fit.
     fn add_wrapper(&mut self, batch: &BatchView<'_>, codec: Compression) -> Result<bool, BatchError> {
         let plain = decompress(batch, self.wanted.max_plain_bytes)?;
         let mut compressor = Compressor::new(codec, None, Vec::new(), usize::MAX)?;
@@ -115,7 +116,7 @@ impl MessageSet {
             }
         }
         if last_offset < self.wanted.first_offset {
-            // Compaction has taken what the consumer has not read yet.
+            // Compaction has removed all records at or after the fetch offset.
             return Ok(true);
         }
         compressor.write(&piece)?;

@@ -1,17 +1,17 @@
-//! Single messages: read from bytes of strangers, and written.
+//! Parsing of individual messages from untrusted input, and their encoding.
 
 use flate2::Crc;
 
 use crate::compression::Compression;
 use crate::records::{BatchError, RecordFault, TimestampType};
 
-/// Offset and size in front of a message.
+/// The size of the offset and size fields that precede a message.
 const ENTRY_BYTES: usize = 12;
-/// Where an entry's magic byte is: where batches have theirs.
+/// The position of the magic byte in an entry, which is the same as in a record batch.
 const MAGIC_AT: usize = 16;
 const CODEC_MASK: u8 = 0b111;
 const LOG_APPEND_TIME: u8 = 1 << 3;
-/// Kafka's number of the first codec that no message set may have.
+/// The lowest codec id that message sets do not support.
 const FIRST_UNKNOWN_CODEC: u8 = Compression::Zstd as u8;
 
 /// The format of a message.
@@ -24,7 +24,8 @@ pub enum Magic {
 }
 
 impl Magic {
-    /// The format of the message set or batch at the front of `bytes`; none if it is no message set.
+    /// The format of the message set at the start of `bytes`, or `None` if they do not start with a message
+    /// set.
     pub fn of(bytes: &[u8]) -> Option<Magic> {
         match bytes.get(MAGIC_AT) {
             Some(0) => Some(Magic::V0),
@@ -33,7 +34,7 @@ impl Magic {
         }
     }
 
-    /// Bytes of a message without key and value, behind its size.
+    /// The size of a message, excluding its key, its value and the preceding offset and size fields.
     fn overhead(self) -> usize {
         // CRC, magic, attributes, timestamp, and two lengths.
         4 + 1 + 1 + if self == Magic::V1 { 8 } else { 0 } + 4 + 4
@@ -43,30 +44,27 @@ impl Magic {
 /// One message; key and value are slices of the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// In the log; or relative to a wrapper's first message with [`Magic::V1`].
+    /// The log offset or, inside a [`Magic::V1`] wrapper, the offset relative to its first message.
     pub offset: i64,
-    /// Its format.
     pub magic: Magic,
-    /// Not `None` if it is a wrapper.
+    /// The codec of a wrapper; `None` for other messages.
     pub compression: Compression,
-    /// What the timestamp means.
     pub timestamp_type: TimestampType,
-    /// Time in ms; -1 for none, as always with [`Magic::V0`].
+    /// In ms, or -1 if absent, as always with [`Magic::V0`].
     pub timestamp: i64,
-    /// `None`: null.
     pub key: Option<&'a [u8]>,
-    /// `None`: null. Of a wrapper, its messages.
+    /// For a wrapper, the compressed inner messages.
     pub value: Option<&'a [u8]>,
 }
 
 impl Message<'_> {
-    /// Bytes that it takes, offset and size included.
+    /// The encoded size in bytes, including the offset and size fields.
     pub fn size(&self) -> usize {
         let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         ENTRY_BYTES + self.magic.overhead() + len(self.key) + len(self.value)
     }
 
-    /// Appends it with its checksum.
+    /// Appends the encoded message, with its CRC, to `out`.
     ///
     /// # Panics
     /// If it is larger than 2 GiB.
@@ -97,12 +95,12 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     out.extend_from_slice(bytes.unwrap_or_default());
 }
 
-/// Whether the first message is a wrapper: clients write one, and nothing beside it.
+/// Whether the first message is a wrapper. Clients send a wrapper as the only message of its set.
 pub fn is_wrapper(message_set: &[u8]) -> bool {
     message_set.get(MAGIC_AT + 1).is_some_and(|attributes| attributes & CODEC_MASK != 0)
 }
 
-/// Makes the checksum of the first message right, if there is a whole one: for tests.
+/// Recomputes the CRC of the first message, if it is complete. For tests.
 pub fn seal_message(message_set: &mut [u8]) {
     let size = Fields(message_set.get(8..12).unwrap_or_default()).i32();
     let message =
@@ -118,12 +116,12 @@ fn crc32(bytes: &[u8]) -> u32 {
     crc.sum()
 }
 
-/// Iterates over the messages of a set, wrappers as they are, and checks each.
+/// Iterates over the messages of a set and validates each. Wrappers are not decompressed.
 pub fn messages(bytes: &[u8]) -> Messages<'_> {
     Messages { rest: bytes, index: 0 }
 }
 
-/// See [`messages`]. After an error nothing more comes.
+/// The iterator returned by [`messages`]. It ends after the first error.
 #[derive(Debug, Clone)]
 pub struct Messages<'a> {
     rest: &'a [u8],
@@ -194,7 +192,7 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// Bytes that are read from front to back.
+/// A cursor that reads big-endian fields from a slice.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {

@@ -1,4 +1,4 @@
-//! From message sets to a record batch.
+//! Up-conversion of a message set to a record batch.
 
 use std::borrow::Cow;
 
@@ -11,18 +11,19 @@ use crate::records::{BatchBuilder, BatchError, BatchOptions, RecordFault, Timest
 /// Limits of [`up_convert`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpConversion {
-    /// `max.message.bytes`: size of each message, or of the wrapper, as it is sent.
+    /// `max.message.bytes`: the limit on the wire size of each message, or of the wrapper.
     pub max_message_bytes: usize,
-    /// What the messages of a wrapper may come to when they are decompressed.
+    /// The limit on the decompressed size of a wrapper's messages.
     pub max_plain_bytes: usize,
 }
 
-/// One record batch with all messages of a set, in the codec that they came in. It still has to be validated like any other: rules of the topic are
-/// not looked at here.
+/// Converts a message set to one record batch with the same codec. The topic's rules are not checked, so the
+/// batch must still be validated.
 ///
 /// # Errors
-/// [`BatchError`] for what Kafka refuses too: a wrong checksum, LogAppendTime, a codec that message sets do not have, a wrapper that is not alone, or that holds
-/// another wrapper or messages of the other format. A last message that is cut is refused; Kafka drops it.
+/// [`BatchError`] for input that Kafka also rejects: a CRC mismatch, LogAppendTime, a codec that message sets
+/// do not support, or a wrapper that is not the only message or that contains a wrapper or messages with
+/// another magic. A truncated last message is rejected, whereas Kafka drops it.
 pub fn up_convert(message_set: &[u8], limits: UpConversion) -> Result<Bytes, BatchError> {
     let first = messages(message_set).next().ok_or(NO_RECORDS)??;
     if first.compression == Compression::None {
@@ -44,7 +45,7 @@ pub fn up_convert(message_set: &[u8], limits: UpConversion) -> Result<Bytes, Bat
 const NO_RECORDS: BatchError = BatchError::RecordCount { record_count: 0, last_offset_delta: -1 };
 const WRAPPER: BatchError = BatchError::MalformedRecord { index: 0, fault: RecordFault::Wrapper };
 
-/// What holds for messages that are not in a wrapper.
+/// Checks the size and timestamp type of a top-level message.
 fn check(message: &Message<'_>, limits: UpConversion) -> Result<(), BatchError> {
     let (size, max) = (message.size(), limits.max_message_bytes);
     if size > max {
@@ -56,7 +57,7 @@ fn check(message: &Message<'_>, limits: UpConversion) -> Result<(), BatchError> 
     }
 }
 
-/// The messages in a wrapper, as plain bytes.
+/// Decompresses the inner messages of a wrapper.
 fn unwrap(wrapper: &Message<'_>, max_bytes: usize) -> Result<Vec<u8>, BatchError> {
     let mut compressed = Cow::Borrowed(wrapper.value.ok_or(WRAPPER)?);
     if wrapper.magic == Magic::V0 && wrapper.compression == Compression::Lz4 {
@@ -65,7 +66,7 @@ fn unwrap(wrapper: &Message<'_>, max_bytes: usize) -> Result<Vec<u8>, BatchError
     Ok(decompress_bounded(wrapper.compression, &compressed, max_bytes)?)
 }
 
-/// A batch of plain messages; `may_be_there` tells which belong where they are.
+/// Builds a batch from uncompressed messages, each of which must satisfy `is_allowed`.
 fn batch(
     plain: &[u8],
     compression: Compression,

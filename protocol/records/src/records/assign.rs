@@ -1,14 +1,14 @@
-//! Placing a batch in a log, in place.
+//! In-place assignment of a batch's base offset, leader epoch and log append time.
 
 use zerocopy::FromBytes;
 
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, CRC_START, TimestampType};
 
-/// Gives a validated batch its place: base offset and leader epoch, which the CRC does not cover; and, if the topic's
-/// timestamp type is LogAppendTime, the time of the append, which it does cover and which costs a pass over the bytes.
+/// Sets the base offset and leader epoch of a validated batch; the CRC covers neither. If the topic uses
+/// LogAppendTime, also sets the append time, which requires recomputing the CRC.
 ///
-/// `batch` is exactly one batch. See [`ValidatedBatch::assign`](super::ValidatedBatch::assign), which also corrects
-/// what a producer wrote into the header.
+/// `batch` is exactly one batch. [`ValidatedBatch::assign`](super::ValidatedBatch::assign) also corrects the
+/// max timestamp that the producer wrote.
 ///
 /// # Panics
 /// If `batch` is shorter than a header: it has not been validated.
@@ -21,7 +21,7 @@ pub fn assign(batch: &mut [u8], base_offset: i64, leader_epoch: i32, log_append_
     }
 }
 
-/// Sets timestamp type and max timestamp, and the CRC if one of them changes.
+/// Sets the timestamp type and max timestamp, and recomputes the CRC if either changes.
 ///
 /// # Panics
 /// If `batch` is shorter than a header.

@@ -1,4 +1,4 @@
-//! One whole batch, and several in a row.
+//! A zero-copy view of a record batch, and an iterator over consecutive batches.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::compression::{Compression, decompress_bounded};
 
-/// Where the magic byte is, in every format that Kafka ever had.
+/// The position of the magic byte, which is the same in all of Kafka's formats.
 const MAGIC_AT: usize = 16;
 
 /// One whole batch of format v2. Its length has been checked, its contents have not.
@@ -25,10 +25,11 @@ pub struct BatchView<'a> {
 }
 
 impl<'a> BatchView<'a> {
-    /// The batch at the front of `bytes`; what follows it is ignored.
+    /// Parses the batch at the start of `bytes`, ignoring trailing bytes.
     ///
     /// # Errors
-    /// [`BatchError::Truncated`], [`BatchError::InvalidLength`], [`BatchError::OldMagic`], [`BatchError::UnknownMagic`].
+    /// [`BatchError::Truncated`], [`BatchError::InvalidLength`], [`BatchError::OldMagic`],
+    /// [`BatchError::UnknownMagic`].
     pub fn parse(bytes: &'a [u8]) -> Result<BatchView<'a>, BatchError> {
         let truncated = |needed| BatchError::Truncated { needed, available: bytes.len() };
         let magic = *bytes.get(MAGIC_AT).ok_or_else(|| truncated(BATCH_HEADER_BYTES))?;
@@ -46,12 +47,11 @@ impl<'a> BatchView<'a> {
         Ok(Self { header, bytes })
     }
 
-    /// The fixed fields.
     pub fn header(&self) -> &'a BatchHeader {
         self.header
     }
 
-    /// The whole batch.
+    /// The encoded batch, including its header.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -61,7 +61,7 @@ impl<'a> BatchView<'a> {
         self.bytes.len()
     }
 
-    /// What follows the header, compressed or not.
+    /// The possibly compressed records after the header.
     pub fn payload(&self) -> &'a [u8] {
         &self.bytes[BATCH_HEADER_BYTES..]
     }
@@ -86,17 +86,16 @@ impl<'a> BatchView<'a> {
         self.header.last_offset_delta.get()
     }
 
-    /// Epoch of the leader that took the batch.
+    /// The epoch of the leader that appended the batch.
     pub fn leader_epoch(&self) -> i32 {
         self.header.partition_leader_epoch.get()
     }
 
-    /// CRC as the header says it.
+    /// The CRC stored in the header.
     pub fn crc(&self) -> u32 {
         self.header.crc.get()
     }
 
-    /// The attribute bits.
     pub fn attributes(&self) -> Attributes {
         self.header.attributes()
     }
@@ -110,7 +109,6 @@ impl<'a> BatchView<'a> {
         attributes.compression().ok_or(BatchError::UnsupportedCompression(attributes.codec_id()))
     }
 
-    /// What the timestamps mean.
     pub fn timestamp_type(&self) -> TimestampType {
         self.attributes().timestamp_type()
     }
@@ -125,12 +123,13 @@ impl<'a> BatchView<'a> {
         self.attributes().is_control()
     }
 
-    /// Time in ms after which compaction may drop the batch's tombstones and markers (KIP-534), if it has been set.
+    /// Time in ms after which compaction may drop the batch's tombstones and markers (KIP-534), if it has
+    /// been set.
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         self.attributes().has_delete_horizon().then(|| self.base_timestamp())
     }
 
-    /// What timestamp deltas refer to, in ms.
+    /// The base of the records' timestamp deltas, in ms.
     pub fn base_timestamp(&self) -> i64 {
         self.header.base_timestamp.get()
     }
@@ -140,7 +139,8 @@ impl<'a> BatchView<'a> {
         self.header.max_timestamp.get()
     }
 
-    /// The same, but -1 for a batch that compaction has emptied: no lookup could find its timestamp.
+    /// Like `max_timestamp`, but -1 for a batch that compaction has emptied, because no lookup could find its
+    /// timestamp.
     pub fn max_record_timestamp(&self) -> i64 {
         if self.record_count() > 0 { self.max_timestamp() } else { -1 }
     }
@@ -178,12 +178,12 @@ impl<'a> BatchView<'a> {
         }
     }
 
-    /// Records in the batch, as the header says it.
+    /// The record count in the header.
     pub fn record_count(&self) -> i32 {
         self.header.record_count.get()
     }
 
-    /// The CRC-32C that the bytes have.
+    /// Computes the CRC-32C of the batch.
     pub fn computed_crc(&self) -> u32 {
         crc32c::crc32c(&self.bytes[CRC_START..])
     }
@@ -200,7 +200,7 @@ impl<'a> BatchView<'a> {
         Ok(())
     }
 
-    /// The batch as one whose checksum need not be looked at again.
+    /// Verifies the CRC, and returns a view that need not be verified again.
     ///
     /// # Errors
     /// [`BatchError::CrcMismatch`].
@@ -210,15 +210,16 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// A batch whose stored CRC is that of its bytes.
+/// A batch whose CRC has been verified.
 #[derive(Debug, Clone, Copy)]
 pub struct CheckedBatch<'a>(BatchView<'a>);
 
 impl<'a> CheckedBatch<'a> {
-    /// The batch that `bytes` are, with nothing behind it.
+    /// Parses `bytes` as exactly one batch and verifies its CRC.
     ///
     /// # Errors
-    /// As [`BatchView::parse`] and [`BatchView::checked`]; [`BatchError::InvalidLength`] if something follows.
+    /// As [`BatchView::parse`] and [`BatchView::checked`]; [`BatchError::InvalidLength`] if there are
+    /// trailing bytes.
     pub fn parse(bytes: &'a [u8]) -> Result<CheckedBatch<'a>, BatchError> {
         let batch = BatchView::parse(bytes)?;
         match batch.size() == bytes.len() {
@@ -236,7 +237,7 @@ impl<'a> Deref for CheckedBatch<'a> {
     }
 }
 
-/// The batch's records as plain bytes: borrowed if they are not compressed, else at most `max_bytes` of them.
+/// Returns the batch's uncompressed records: borrowed, or decompressed with a limit of `max_bytes`.
 ///
 /// # Errors
 /// [`BatchError::UnsupportedCompression`], [`BatchError::Compression`].
@@ -247,12 +248,13 @@ pub fn decompress<'a>(batch: &BatchView<'a>, max_bytes: usize) -> Result<Cow<'a,
     }
 }
 
-/// Iterates over batches that stand one behind another, as in a log segment or a fetch response.
+/// Iterates over consecutive batches, as in a log segment or a fetch response.
 pub fn iter_batches(bytes: &[u8]) -> Batches<'_> {
     Batches { bytes, position: 0, cut_tail: CutTail::Error, failed: false }
 }
 
-/// See [`iter_batches`]. After an error nothing more comes: without a length there is no next batch.
+/// The iterator returned by [`iter_batches`]. It ends after the first error, because the next batch cannot be
+/// located.
 #[derive(Debug, Clone)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -268,12 +270,12 @@ enum CutTail {
 }
 
 impl<'a> Batches<'a> {
-    /// Takes a batch that is cut at the end of the bytes as the end, as readers of fetch responses must.
+    /// Treats a truncated last batch as the end of the input, as readers of fetch responses must.
     pub fn tolerate_cut_tail(self) -> Self {
         Self { cut_tail: CutTail::End, ..self }
     }
 
-    /// Where the next batch starts, or where reading stopped.
+    /// The byte position of the next batch, or of the batch that failed to parse.
     pub fn position(&self) -> usize {
         self.position
     }

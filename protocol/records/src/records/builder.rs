@@ -1,4 +1,4 @@
-//! Building batches: tests, the benchmark's producer, coordinators' own topics, compaction, recompression.
+//! Builds record batches for tests, the benchmark's producer, coordinators, compaction and recompression.
 
 use bytes::Bytes;
 use zerocopy::{FromZeros, IntoBytes};
@@ -15,12 +15,11 @@ use super::{
 };
 use crate::compression::{Compression, CompressionError, Compressor, Decompressor, compress};
 
-/// What a batch says about itself besides its records.
+/// The header fields and compression settings of a new batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchOptions {
-    /// Codec of the records.
     pub compression: Compression,
-    /// The codec's own scale; `None`: its default.
+    /// The compression level; `None` for the codec's default.
     pub level: Option<i32>,
     /// 0 for a producer: the leader assigns the real one.
     pub base_offset: i64,
@@ -32,9 +31,7 @@ pub struct BatchOptions {
     pub producer_epoch: i16,
     /// -1 for none.
     pub base_sequence: i32,
-    /// Part of a transaction.
     pub is_transactional: bool,
-    /// Control records.
     pub is_control: bool,
     /// Makes the batch's timestamps LogAppendTime with this value in ms.
     pub log_append_time_ms: Option<i64>,
@@ -43,7 +40,7 @@ pub struct BatchOptions {
 }
 
 impl Default for BatchOptions {
-    /// An uncompressed batch of a plain producer.
+    /// An uncompressed batch without a producer id.
     fn default() -> Self {
         Self {
             compression: Compression::None,
@@ -65,7 +62,7 @@ impl Default for BatchOptions {
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records as they are before compression.
+    /// Space for the header, followed by the uncompressed records.
     buffer: Vec<u8>,
     record_count: i32,
     base_timestamp: i64,
@@ -74,12 +71,11 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A batch without records so far.
     pub fn new(options: BatchOptions) -> Self {
         Self::with_capacity(options, 512)
     }
 
-    /// The same with room for `capacity` bytes of records.
+    /// Preallocates `capacity` bytes for records.
     pub fn with_capacity(options: BatchOptions, capacity: usize) -> Self {
         let mut buffer = Vec::with_capacity(BATCH_HEADER_BYTES + capacity);
         buffer.resize(BATCH_HEADER_BYTES, 0);
@@ -93,9 +89,9 @@ impl BatchBuilder {
         }
     }
 
-    /// A batch that takes the place of `batch` in its log, as compaction writes it: same offsets, sequences, producer,
-    /// epoch, codec and kind of timestamps, whatever records are appended. If none are, the batch stays as a header that
-    /// keeps the producer's state alive.
+    /// A builder for the batch that replaces `batch` during compaction. It keeps the offset range, sequences,
+    /// producer, leader epoch, codec and timestamp type, regardless of which records are appended. Without
+    /// records, the header remains to preserve the producer's state.
     ///
     /// # Errors
     /// [`BatchError::UnsupportedCompression`].
@@ -119,7 +115,8 @@ impl BatchBuilder {
         Ok(builder)
     }
 
-    /// An empty batch without a producer that has the offsets, the leader epoch and the largest timestamp of `batch`.
+    /// An empty batch without a producer that has the offsets, the leader epoch and the largest timestamp of
+    /// `batch`.
     pub fn placeholder_for(batch: &BatchView<'_>) -> Self {
         let mut builder = Self::new(BatchOptions {
             base_offset: batch.base_offset(),
@@ -134,7 +131,7 @@ impl BatchBuilder {
     /// Appends a record at the next offset. `timestamp` in ms.
     ///
     /// # Panics
-    /// If the record or the batch grows beyond what the format's 31-bit lengths can say.
+    /// If the record or the batch exceeds the format's 31-bit lengths.
     pub fn append(
         &mut self,
         timestamp: i64,
@@ -159,12 +156,11 @@ impl BatchBuilder {
         self.last_offset_delta = self.last_offset_delta.max(delta);
     }
 
-    /// Records so far.
     pub fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Bytes of the batch so far, before compression.
+    /// The current size of the batch in bytes, before compression.
     pub fn uncompressed_size(&self) -> usize {
         self.buffer.len()
     }
@@ -212,7 +208,7 @@ impl BatchBuilder {
         }
     }
 
-    /// An empty batch that stands for offsets up to the base offset and `last_offset_delta`, none of which has a record.
+    /// Builds an empty batch that covers the offsets from the base offset through `last_offset_delta`.
     ///
     /// # Panics
     /// If there are records.
@@ -269,14 +265,17 @@ impl BatchBuilder {
     }
 }
 
-/// So many plain bytes are gathered and compressed at once: codecs are quicker then, and do as well as producers.
+/// Payloads up to this uncompressed size are compressed in one call, which is faster than streaming and
+/// matches the ratio that producers achieve.
 const AT_ONCE_BYTES: usize = 1 << 20;
 
-/// The same batch with its records in another codec: what a topic's `compression.type` asks for. `max_plain_bytes` bounds the plain records, `max_bytes` the
-/// batch that comes out: neither more than that nor all of the plain records are ever in memory, however much was compressed into little.
+/// Recompresses a batch with another codec, as a topic's `compression.type` requires.
+/// `max_decompressed_bytes` limits the decompressed records, and `max_bytes` the resulting batch. Large
+/// payloads are streamed, so memory use stays bounded regardless of the compression ratio.
 ///
 /// # Errors
-/// [`BatchError::UnsupportedCompression`], [`BatchError::Compression`]; [`BatchError::TooLargeRecompressed`] if the result would exceed `max_bytes`.
+/// [`BatchError::UnsupportedCompression`], [`BatchError::Compression`]; [`BatchError::TooLargeRecompressed`]
+/// if the result would exceed `max_bytes`.
 ///
 /// # Panics
 /// If the result is larger than 2 GiB.
@@ -305,7 +304,7 @@ pub fn recompress(
     Ok(sealed(header, buffer))
 }
 
-/// Room for the header, and the records in their new form.
+/// Returns space for the header, followed by the recompressed records.
 fn recompressed(
     batch: &BatchView<'_>,
     codec: Compression,
@@ -348,7 +347,7 @@ fn recompressed(
     }
 }
 
-/// Writes the header into the room at the buffer's front, with the length and CRC that the buffer has.
+/// Writes the header into the space at the start of `buffer`, with the final length and CRC.
 fn sealed(mut header: BatchHeader, mut buffer: Vec<u8>) -> Bytes {
     let length = i32::try_from(buffer.len() - LOG_OVERHEAD_BYTES).expect("a batch is smaller than 2 GiB");
     header.length.set(length);

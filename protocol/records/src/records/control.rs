@@ -1,4 +1,4 @@
-//! Control records: what brokers write into logs for each other. Transaction markers are KIP-98's.
+//! Control records, which only brokers write. They include the transaction markers of KIP-98.
 
 use bytes::Bytes;
 
@@ -13,19 +13,21 @@ use super::{
 pub enum ControlRecord {
     /// The end of a producer's transaction in this partition.
     EndTxn(EndTxnMarker),
-    /// Another type (2 leader change, 3 snapshot header, 4 snapshot footer, 5 KRaft version, 6 KRaft voters, …).
+    /// Another type (2 leader change, 3 snapshot header, 4 snapshot footer, 5 KRaft version, 6 KRaft voters,
+    /// …).
     Other {
-        /// As in the key.
+        /// The type field of the record's key.
         control_type: i16,
     },
 }
 
-/// A transaction's outcome as its coordinator announces it.
+/// A COMMIT or ABORT marker from a transaction coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndTxnMarker {
-    /// Committed, not aborted.
+    /// True for COMMIT, false for ABORT.
     pub committed: bool,
-    /// Epoch of the coordinator's partition; a marker with an older one is from a coordinator that has been replaced.
+    /// Epoch of the coordinator's partition; a marker with an older one is from a coordinator that has been
+    /// replaced.
     pub coordinator_epoch: i32,
 }
 
@@ -48,7 +50,7 @@ const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
 impl ControlRecord {
-    /// Decodes a record of a control batch; `None` if it is none.
+    /// Decodes a record of a control batch; `None` if it is malformed.
     ///
     /// Newer versions of key and value only append fields, so whatever follows the known ones is ignored.
     pub fn parse(key: Option<&[u8]>, value: Option<&[u8]>) -> Option<ControlRecord> {
@@ -73,8 +75,8 @@ impl ControlRecord {
     }
 }
 
-/// The control batch that ends `producer_id`'s transaction: one record, one offset. Base offset and leader epoch are for
-/// `assign`.
+/// Builds the single-record control batch that ends `producer_id`'s transaction. `assign` sets its base
+/// offset and leader epoch later.
 pub fn end_txn_marker(
     producer_id: i64,
     producer_epoch: i16,

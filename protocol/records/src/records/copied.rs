@@ -1,7 +1,8 @@
-//! Batches on their way from one cluster to another, where they keep their offsets.
+//! Prepares batches for copying to another cluster at their original offsets.
 //!
-//! Ids of producers are given out by each cluster for itself: the same number means another producer elsewhere, whose first batches would pass for repetitions of what was
-//! copied. So a copy belongs to no producer and to no transaction; of transactions only what was committed is copied.
+//! Each cluster allocates its own producer ids. In the destination, the same id may belong to another
+//! producer, whose first batches would be mistaken for duplicates of the copied ones. A copy therefore has no
+//! producer id and is not transactional, and only committed transactions are copied.
 
 use bytes::Bytes;
 
@@ -12,7 +13,8 @@ use super::{
     header::{CRC_START, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE},
 };
 
-/// Appends the batch to `out` as one that no producer has sent. Offsets, records and timestamps are what they were.
+/// Appends the batch to `out` with its producer fields and transactional flag cleared. Offsets, records and
+/// timestamps are unchanged.
 pub fn copy_without_producer(batch: &BatchView<'_>, out: &mut Vec<u8>) {
     let at = out.len();
     out.extend_from_slice(batch.bytes());
@@ -29,7 +31,8 @@ pub fn copy_without_producer(batch: &BatchView<'_>, out: &mut Vec<u8>) {
     header_mut(copy).crc.set(crc);
 }
 
-/// Appends to `out` what stands for offsets from `start` to `end` that have no records: empty batches, as compaction leaves them. One is enough for 2^31 offsets.
+/// Appends empty batches, like those that compaction leaves, that cover the offsets `start..end`. One batch
+/// covers up to 2^31 offsets.
 pub fn fill_gap(start: i64, end: i64, out: &mut Vec<u8>) {
     let mut base_offset = start;
     while base_offset < end {
@@ -66,7 +69,7 @@ mod tests {
             let mut copy = vec![1, 2, 3];
             let original = BatchView::parse(&original).expect("a batch");
             copy_without_producer(&original, &mut copy);
-            let copy = BatchView::parse(&copy[3..]).expect("a batch").checked().expect("a sound one");
+            let copy = BatchView::parse(&copy[3..]).expect("a batch").checked().expect("a valid CRC");
             assert!(!copy.has_producer_id() && !copy.is_transactional());
             assert_eq!((copy.producer_epoch(), copy.base_sequence()), (-1, -1));
             assert_eq!((copy.base_offset(), copy.max_timestamp()), (70, 1234));
@@ -86,7 +89,7 @@ mod tests {
             fill_gap(start, end, &mut bytes);
             let mut next = start;
             for batch in iter_batches(&bytes) {
-                let batch = batch.expect("a batch").checked().expect("a sound one");
+                let batch = batch.expect("a batch").checked().expect("a valid CRC");
                 assert_eq!((batch.base_offset(), batch.record_count()), (next, 0));
                 assert!(batch.next_offset() > next);
                 next = batch.next_offset();

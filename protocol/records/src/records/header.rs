@@ -1,4 +1,4 @@
-//! The 61 bytes in front of a batch's records.
+//! The 61-byte record batch header.
 
 use zerocopy::{
     FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned,
@@ -9,11 +9,11 @@ use crate::compression::Compression;
 
 /// Size of [`BatchHeader`].
 pub const BATCH_HEADER_BYTES: usize = size_of::<BatchHeader>();
-/// Bytes in front of those that the length field counts: base offset and the length itself.
+/// The size of the base offset and length fields, which the length does not include.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
-/// Where the bytes begin that the CRC covers; they end with the batch.
+/// The CRC covers the bytes from this position to the end of the batch.
 pub const CRC_START: usize = 21;
-/// The format's number; 0 and 1 were the message sets before Kafka 0.11.
+/// The magic value of record batches. 0 and 1 are the message sets before Kafka 0.11.
 pub const MAGIC_V2: i8 = 2;
 /// Producer id of a batch that is neither idempotent nor transactional.
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -21,7 +21,7 @@ pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 /// Base sequence of a batch without a producer id, and of control batches.
 pub const NO_SEQUENCE: i32 = -1;
-/// A record without a timestamp.
+/// The timestamp of a record that has none.
 pub const NO_TIMESTAMP: i64 = -1;
 
 const _: () = assert!(BATCH_HEADER_BYTES == 61);
@@ -34,7 +34,7 @@ pub struct BatchHeader {
     pub base_offset: I64,
     /// Bytes that follow this field.
     pub length: I32,
-    /// Epoch of the leader that took the batch; -1 in a produce request.
+    /// The epoch of the leader that appended the batch; -1 in a produce request.
     pub partition_leader_epoch: I32,
     /// [`MAGIC_V2`].
     pub magic: i8,
@@ -44,17 +44,17 @@ pub struct BatchHeader {
     pub attributes: I16,
     /// Last offset minus base offset.
     pub last_offset_delta: I32,
-    /// What the records' timestamp deltas refer to: the first record's timestamp, or the delete horizon in ms.
+    /// The base of the records' timestamp deltas, in ms: the first record's timestamp, or the delete horizon.
     pub base_timestamp: I64,
     /// Largest timestamp of the records in ms, or the time of the append.
     pub max_timestamp: I64,
-    /// Or [`NO_PRODUCER_ID`].
+    /// The producer id, or [`NO_PRODUCER_ID`].
     pub producer_id: I64,
-    /// Or [`NO_PRODUCER_EPOCH`].
+    /// The producer epoch, or [`NO_PRODUCER_EPOCH`].
     pub producer_epoch: I16,
     /// Sequence number of the record at the base offset, or [`NO_SEQUENCE`].
     pub base_sequence: I32,
-    /// Records that follow; fewer than the offsets suggest after compaction, down to 0.
+    /// The number of records. After compaction it may be smaller than the offset range, or 0.
     pub record_count: I32,
 }
 
@@ -65,10 +65,10 @@ impl BatchHeader {
     }
 }
 
-/// What a batch's timestamps mean.
+/// The source of a batch's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum TimestampType {
-    /// Each record has the time that its producer gave it.
+    /// The producer sets the timestamp of each record.
     #[default]
     CreateTime,
     /// All records have the time when the broker appended the batch: the batch's max timestamp.
@@ -86,7 +86,7 @@ impl Attributes {
     const CONTROL: i16 = 1 << 5;
     const DELETE_HORIZON: i16 = 1 << 6;
 
-    /// Id of the codec, also if it is undefined.
+    /// The codec id, even if it is undefined.
     pub fn codec_id(self) -> u8 {
         (self.0 & Self::CODEC_MASK) as u8
     }
@@ -96,7 +96,6 @@ impl Attributes {
         Compression::from_id(self.codec_id())
     }
 
-    /// What the timestamps mean.
     pub fn timestamp_type(self) -> TimestampType {
         if self.has(Self::LOG_APPEND_TIME) { TimestampType::LogAppendTime } else { TimestampType::CreateTime }
     }
@@ -106,7 +105,8 @@ impl Attributes {
         self.has(Self::TRANSACTIONAL)
     }
 
-    /// Whether the records are for Kafka itself (transaction markers, quorum control records) and hidden from clients.
+    /// Whether the records are for Kafka itself (transaction markers, quorum control records) and hidden from
+    /// clients.
     pub fn is_control(self) -> bool {
         self.has(Self::CONTROL)
     }
@@ -116,27 +116,22 @@ impl Attributes {
         self.has(Self::DELETE_HORIZON)
     }
 
-    /// The same with this codec.
     pub fn with_compression(self, codec: Compression) -> Self {
         Self(self.0 & !Self::CODEC_MASK | i16::from(codec.id()))
     }
 
-    /// The same with this timestamp type.
     pub fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         self.with(Self::LOG_APPEND_TIME, timestamp_type == TimestampType::LogAppendTime)
     }
 
-    /// The same, transactional or not.
     pub fn with_transactional(self, yes: bool) -> Self {
         self.with(Self::TRANSACTIONAL, yes)
     }
 
-    /// The same, for control records or not.
     pub fn with_control(self, yes: bool) -> Self {
         self.with(Self::CONTROL, yes)
     }
 
-    /// The same, with or without a delete horizon.
     pub fn with_delete_horizon(self, yes: bool) -> Self {
         self.with(Self::DELETE_HORIZON, yes)
     }
@@ -150,7 +145,7 @@ impl Attributes {
     }
 }
 
-/// The sequence number `delta` records after `sequence`; after `i32::MAX` comes 0.
+/// The sequence number `delta` records after `sequence`. Wraps from `i32::MAX` to 0.
 pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
     sequence.wrapping_add(delta) & i32::MAX
 }

@@ -1,4 +1,5 @@
-//! Bytes of records as a walk reads them: from a slice, or out of a decompressor without ever holding all of them.
+//! Byte sources for scanning records: a slice, or a streaming decompressor that never holds the whole
+//! payload.
 
 use super::schema_id::IdSink;
 use super::{
@@ -8,7 +9,7 @@ use super::{
 };
 use crate::compression::{CompressionError, Decompressor};
 
-/// Why reading stopped.
+/// A failure to read a record.
 #[derive(Debug)]
 pub(super) enum Stop {
     Fault(RecordFault),
@@ -22,7 +23,7 @@ impl From<RecordFault> for Stop {
 }
 
 impl Stop {
-    /// As the error of the record at `index`.
+    /// Converts this to the error for the record at `index`.
     #[cold]
     pub(super) fn at(self, index: i32) -> BatchError {
         match self {
@@ -32,27 +33,23 @@ impl Stop {
     }
 }
 
-/// Bytes that are read from front to back.
+/// A sequential source of record bytes.
 pub(super) trait Input {
-    /// Passes over one record.
+    /// Scans one record.
     fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop>;
     /// Bytes read so far.
     fn position(&self) -> u64;
-    /// The next byte.
     fn byte(&mut self) -> Result<u8, Stop>;
-    /// Passes over bytes.
     fn skip(&mut self, len: usize) -> Result<(), Stop>;
-    /// Whether nothing is left.
     fn at_end(&mut self) -> Result<bool, Stop>;
 
-    /// The next bytes.
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
         let mut bytes = [0; N];
         bytes.iter_mut().try_for_each(|byte| self.byte().map(|read| *byte = read))?;
         Ok(bytes)
     }
 
-    /// A zigzag number of at most 5 bytes.
+    /// Reads a zigzag varint of at most 5 bytes.
     #[inline(always)]
     fn varint(&mut self) -> Result<i32, Stop> {
         let first = self.byte()?;
@@ -73,7 +70,7 @@ pub(super) trait Input {
         Err(RecordFault::Varint.into())
     }
 
-    /// A zigzag number of at most 10 bytes.
+    /// Reads a zigzag varint of at most 10 bytes.
     #[inline(always)]
     fn varlong(&mut self) -> Result<i64, Stop> {
         let first = self.byte()?;
@@ -115,7 +112,6 @@ impl<'a> SliceInput<'a> {
         Ok(&self.bytes[start..self.position])
     }
 
-    /// What is left.
     pub(super) fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
     }
@@ -170,7 +166,7 @@ impl<'a> StreamInput<'a> {
         Self { source, position: 0 }
     }
 
-    /// Bytes that are there without more work; empty only at the end.
+    /// The next decompressed bytes; empty only at the end of the input.
     fn fill(&mut self) -> Result<&[u8], Stop> {
         self.source.fill().map_err(Stop::Compression)
     }
@@ -182,8 +178,8 @@ impl<'a> StreamInput<'a> {
 }
 
 impl Input for StreamInput<'_> {
-    /// Nearly all records lie whole in what has been decompressed already, where they are as cheap as in memory; only
-    /// one that crosses the end of a block is read byte by byte.
+    /// Nearly all records lie entirely within the current decompressed block, and are scanned as a slice.
+    /// Only a record that crosses a block boundary is read byte by byte.
     fn record(&mut self, ids: &mut impl IdSink) -> Result<Outline, Stop> {
         let mut ready = SliceInput::new(self.fill()?);
         match walk_record(&mut ready, ids) {

@@ -1,4 +1,5 @@
-//! Record batches of format v2 (magic 2), the only format that Kafka still writes: KIP-98, Kafka's `DefaultRecordBatch`.
+//! Record batches of format v2 (magic 2), the only format that Kafka still writes: KIP-98, Kafka's
+//! `DefaultRecordBatch`.
 //!
 //! ```text
 //! offset size field                     offset size field
@@ -10,21 +11,22 @@
 //! 21      2   attributes                 57     4   record count
 //! 23      4   last offset delta          61         records, compressed as one
 //! ```
-//! All big-endian. Attributes: bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon. The CRC
-//! starts after the leader epoch, so a broker places a batch in its log (`assign`) without touching the checksum.
+//! All integers are big-endian. Attributes: bits 0-2 codec, 3 timestamp type, 4 transactional, 5 control, 6
+//! delete horizon. The CRC covers neither the base offset nor the leader epoch, so a broker sets them
+//! (`assign`) without recomputing it.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `header` | [`BatchHeader`], the 61 bytes as a struct over bytes; [`Attributes`] |
-//! | `batch` | [`BatchView`], one whole batch; [`Batches`], several in a row; [`decompress`] |
+//! | `header` | [`BatchHeader`], a zero-copy view of the 61-byte header; [`Attributes`] |
+//! | `batch` | [`BatchView`], one complete batch; [`Batches`], consecutive batches; [`decompress`] |
 //! | `validate` | `validate`, a leader's check of a produced batch; [`ValidatedBatch`] |
 //! | `assign` | `assign`, offsets, epoch and append time written in place |
 //! | `record` | [`RecordIter`], [`Record`], [`RecordHeaders`] |
 //! | `builder` | [`BatchBuilder`] |
 //! | `control` | [`ControlRecord`], transaction markers |
-//! | `schema_id` | [`SchemaId`], how a record names its schema |
-//! | `copied` | batches on their way to another cluster |
-//! | `input`, `walk` | bytes as validation reads them (from a slice or while decompressing), and one record's fields |
+//! | `schema_id` | [`SchemaId`], a record's reference to its schema |
+//! | `copy` | preparing batches for copying to another cluster |
+//! | `input`, `walk` | the byte sources of validation (a slice or a decompressor); scanning one record's fields |
 //! | `error` | [`BatchError`] and its error codes |
 
 mod assign;

@@ -1,4 +1,4 @@
-//! Records of a batch, one after another.
+//! Iteration over the records of a batch and their headers.
 
 use super::{
     batch::BatchView,
@@ -12,21 +12,19 @@ use super::{
 pub struct Record<'a> {
     /// Offset in the log.
     pub offset: i64,
-    /// Time in ms: the producer's, or the batch's append time.
+    /// The create time or the batch's log append time, in ms.
     pub timestamp: i64,
-    /// `None`: null.
     pub key: Option<&'a [u8]>,
-    /// `None`: null, a tombstone in a compacted topic.
+    /// `None` is a tombstone in a compacted topic.
     pub value: Option<&'a [u8]>,
-    /// Name-value pairs.
     pub headers: RecordHeaders<'a>,
-    /// Bytes that the record takes, its length field included.
+    /// The encoded size in bytes, including the length field.
     pub size: usize,
 }
 
 /// Iterates over a batch's records.
 ///
-/// Offsets need not be dense: compaction leaves gaps. After an error nothing more comes.
+/// Offsets need not be consecutive, because compaction leaves gaps. The iterator ends after the first error.
 #[derive(Debug, Clone)]
 pub struct RecordIter<'a> {
     input: SliceInput<'a>,
@@ -39,7 +37,7 @@ pub struct RecordIter<'a> {
 }
 
 impl<'a> RecordIter<'a> {
-    /// Iterates over `payload`, which is what [`decompress`](super::decompress) made of `batch`.
+    /// Iterates over `payload`, the result of [`decompress`](super::decompress) for `batch`.
     pub fn new(batch: &BatchView<'_>, payload: &'a [u8]) -> Self {
         let log_append_time = match batch.timestamp_type() {
             TimestampType::CreateTime => None,
@@ -108,14 +106,13 @@ pub struct RecordHeaders<'a> {
 /// One header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// UTF-8 if the producer followed the protocol; nobody checks.
+    /// UTF-8 according to the protocol, but not validated.
     pub key: &'a [u8],
-    /// `None`: null.
     pub value: Option<&'a [u8]>,
 }
 
 impl<'a> RecordHeaders<'a> {
-    /// Walks over all headers once, so that iterating cannot fail later.
+    /// Validates all headers up front, so that iteration cannot fail.
     fn checked(count: i32, bytes: &'a [u8]) -> Result<Self, Stop> {
         let left = usize::try_from(count).map_err(|_| RecordFault::HeaderCount)?;
         let mut input = SliceInput::new(bytes);

@@ -1,6 +1,7 @@
-//! How Confluent's serializers name a record's schema.
+//! Schema ids in records, in the wire format of Confluent's serializers.
 //!
-//! A key or value starts with byte 0 and a big-endian id, or with byte 1 and a GUID. A header may hold that prefix instead.
+//! A key or value starts with byte 0 and a big-endian id, or with byte 1 and a GUID. A header may hold that
+//! prefix instead.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,14 +14,12 @@ use super::record::Record;
 /// The key or the value of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Part {
-    /// The key.
     Key,
-    /// The value.
     Value,
 }
 
 impl Part {
-    /// In the order of their numbers.
+    /// Both parts, indexed by discriminant.
     pub const BOTH: [Part; 2] = [Part::Key, Part::Value];
 
     /// `key` or `value`
@@ -33,7 +32,7 @@ impl Part {
         format!("{topic}-{}", self.name())
     }
 
-    /// This part of a record.
+    /// The record's key or value.
     pub fn of<'a>(self, record: &Record<'a>) -> Option<&'a [u8]> {
         [record.key, record.value][self as usize]
     }
@@ -44,7 +43,7 @@ impl Part {
     }
 }
 
-/// Names a schema.
+/// The identifier of a registered schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum SchemaId {
     /// An id within a context.
@@ -67,7 +66,7 @@ impl SchemaId {
         }
     }
 
-    /// A payload with an id in front.
+    /// Prefixes a payload with the magic byte and a schema id.
     pub fn frame(id: i32, payload: &[u8]) -> Vec<u8> {
         [&[0][..], &id.to_be_bytes(), payload].concat()
     }
@@ -94,12 +93,13 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// What a walk over records reports ids to.
+/// Receives the schema ids found while scanning records.
 pub(super) trait IdSink {
     fn wants(&self, part: Part) -> bool;
-    /// Passes over `length` bytes that should start with an id. Returns false if the sink has that id already.
+    /// Consumes `length` bytes that should start with an id. Returns false if the sink already has that id.
     fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, Stop>;
-    /// Adds the id of the last `read` that returned true. A header overrides a prefix, so this waits for the end of the record.
+    /// Adds the id of the last `read` that returned true. A header overrides a prefix, so this waits for the
+    /// end of the record.
     fn keep(&mut self, part: Part);
 }
 
@@ -122,16 +122,16 @@ pub struct SchemaIds {
     wanted: [bool; 2],
     found: Vec<(Part, SchemaId)>,
     is_complete: bool,
-    /// Of each part, the number that was kept last, or -1. Most records repeat it.
+    /// The last committed numeric id of each part, or -1. Most records repeat it.
     last_number: [i64; 2],
-    /// Of each part, what `keep` would add.
+    /// The id that `commit` would add for each part.
     candidates: [Option<SchemaId>; 2],
 }
 
 impl SchemaIds {
     const DISTINCT_MAX: usize = 64;
 
-    /// Collects those of keys, of values, or of both.
+    /// `wanted` selects whether to collect the ids of keys and of values, in that order.
     pub fn new(wanted: [bool; 2]) -> SchemaIds {
         SchemaIds {
             wanted,
@@ -142,7 +142,7 @@ impl SchemaIds {
         }
     }
 
-    /// `None` if a record lacks an id, or there are very many.
+    /// The distinct ids; `None` if a record lacks an id or there are more than `DISTINCT_MAX`.
     pub fn all(&self) -> Option<&[(Part, SchemaId)]> {
         self.is_complete.then_some(&self.found)
     }

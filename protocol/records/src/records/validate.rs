@@ -1,9 +1,10 @@
-//! What a leader checks before it appends a batch: Kafka's `ProduceRequest.validateRecords`, the CRC and size checks of
-//! `UnifiedLog` and the `LogValidator`, in that order.
+//! The leader's validation of a batch before it is appended: Kafka's `ProduceRequest.validateRecords`, the
+//! CRC and size checks of `UnifiedLog`, and `LogValidator`, in that order.
 //!
-//! Where we are stricter than Kafka, and why no client in use notices: a record's offset delta must be its place in the
-//! batch (Kafka rebuilds compressed batches that break this, and passes uncompressed ones on), no bytes may follow the
-//! batch, lengths below -1 are not another way to write null, and the delete horizon bit is the broker's.
+//! Some checks are stricter than Kafka's, but affect no client in use: a record's offset delta must equal its
+//! index in the batch (Kafka rebuilds compressed batches that violate this, and accepts uncompressed ones),
+//! no bytes may follow the batch, lengths below -1 do not mean null, and only the broker may set the delete
+//! horizon bit.
 
 use super::schema_id::{IdSink, SchemaIds};
 use super::{
@@ -16,17 +17,18 @@ use super::{
 };
 use crate::compression::{Compression, DecompressionLimit, Decompressor};
 
-/// How far [`validate`] looks.
+/// How much of a batch [`validate`] checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Depth {
-    /// Header and CRC. Timestamps are believed to be what the header says.
+    /// Only the header and CRC. The header's timestamps are trusted.
     Header,
-    /// Every record as well, decompressed if need be. Needed for keys in compacted topics and for the timestamp window.
+    /// Every record as well, decompressed if necessary. Required to check keys in compacted topics and the
+    /// timestamp window.
     #[default]
     Records,
 }
 
-/// Who wrote the batch: Kafka's `AppendOrigin`.
+/// The source of a batch: Kafka's `AppendOrigin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Origin {
     /// A producer: every rule applies.
@@ -34,22 +36,21 @@ pub enum Origin {
     Client,
     /// A coordinator of this cluster: control batches are allowed.
     Coordinator,
-    /// The partition's leader: offsets are assigned already, and compaction may have left gaps and empty batches.
+    /// The partition's leader: offsets are assigned already, and compaction may have left gaps and empty
+    /// batches.
     Replication,
 }
 
-/// The rules that a batch has to keep: a topic's configuration, the request's version and the broker's limits.
+/// The validation rules, derived from the topic's config, the request version and the broker's limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidationLimits {
-    /// Who wrote the batch.
     pub origin: Origin,
-    /// How far to look.
     pub depth: Depth,
-    /// `max.message.bytes`: size of the whole batch as it is sent.
+    /// `max.message.bytes`: the limit on the wire size of the batch.
     pub max_message_bytes: usize,
-    /// `max.decompressed.message.bytes`: size of one record of a compressed batch.
+    /// `max.decompressed.message.bytes`: the limit on the size of one record in a compressed batch.
     pub max_decompressed_message_bytes: u32,
-    /// What may come out of compressed records.
+    /// The limit on the decompressed size of the batch.
     pub decompression: DecompressionLimit,
     /// `message.timestamp.type`. With LogAppendTime the producer's timestamps do not matter.
     pub message_timestamp_type: TimestampType,
@@ -59,7 +60,8 @@ pub struct ValidationLimits {
     pub message_timestamp_after_max_ms: i64,
     /// Whether every record needs a key: the topic is compacted.
     pub require_keys: bool,
-    /// False for produce requests below version 7, whose senders' consumers may not know zstd.
+    /// False for produce requests below version 7, because the consumers of such old producers may not
+    /// support zstd.
     pub allow_zstd: bool,
 }
 
@@ -81,23 +83,22 @@ impl Default for ValidationLimits {
     }
 }
 
-/// What is known of a batch that [`validate`] has passed.
+/// A summary of a batch that has passed [`validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidatedBatch {
-    /// Bytes of the whole batch.
+    /// The size of the batch in bytes.
     pub size: usize,
-    /// Records in it.
     pub record_count: i32,
     /// Last offset minus base offset.
     pub last_offset_delta: i32,
-    /// What timestamp deltas refer to, in ms.
+    /// The base of the records' timestamp deltas, in ms.
     pub base_timestamp: i64,
-    /// Largest timestamp of the records in ms, found by walking over them (with [`Depth::Header`]: the header's).
+    /// The largest record timestamp in ms. With [`Depth::Header`], the value in the header.
     pub max_timestamp: i64,
-    /// Offset delta of the first record with `max_timestamp` (with [`Depth::Header`]: of the last record); -1 if no
-    /// record has a timestamp.
+    /// Offset delta of the first record with `max_timestamp` (with [`Depth::Header`]: of the last record); -1
+    /// if no record has a timestamp.
     pub max_timestamp_offset_delta: i32,
-    /// What the header says of timestamps.
+    /// The timestamp type in the header.
     pub timestamp_type: TimestampType,
     /// The codec as sent.
     pub compression: Compression,
@@ -127,8 +128,8 @@ impl ValidatedBatch {
         self.producer_id > NO_PRODUCER_ID
     }
 
-    /// `assign` for a copy of the batch that was validated; besides, a max timestamp that is not the
-    /// records' is corrected, as Kafka does it: time indexes and retention rely on it.
+    /// Calls `assign` on a copy of the validated batch. Like Kafka, also corrects a max timestamp that does
+    /// not match the records, because time indexes and retention rely on it.
     ///
     /// # Panics
     /// If `batch` is not of the validated size.
@@ -170,7 +171,8 @@ impl ValidatedBatch {
 /// `now_ms` is the wall clock for the timestamp window.
 ///
 /// # Errors
-/// [`BatchError`]; its [`code`](BatchError::code) and [`record_errors`](BatchError::record_errors) are for the response.
+/// [`BatchError`]; its [`code`](BatchError::code) and [`record_errors`](BatchError::record_errors) are for
+/// the response.
 pub fn validate(
     records: &[u8],
     limits: &ValidationLimits,
@@ -261,13 +263,13 @@ fn check_header(batch: &BatchView<'_>, origin: Origin) -> Result<(), BatchError>
     Ok(())
 }
 
-/// The rules for single records, and what is learned from walking over them.
+/// Validates individual records, and tracks their max timestamp and errors.
 struct Rules {
     record_count: i32,
     last_offset_delta: i32,
     dense_offsets: bool,
     base_timestamp: i64,
-    /// First and last timestamp in ms that the topic takes.
+    /// The inclusive range of timestamps that the topic accepts, in ms.
     window: (i64, i64),
     require_keys: bool,
     max_timestamp: i64,

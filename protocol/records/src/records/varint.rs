@@ -15,18 +15,18 @@ pub(super) fn put_varint(out: &mut Vec<u8>, value: i32) {
     put_varlong(out, i64::from(value));
 }
 
-/// Bytes that `value` takes as a zigzag varint.
+/// The encoded size of `value` as a zigzag varint.
 pub(super) fn varlong_len(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// From the wire's unsigned number to the signed one.
+/// Decodes a zigzag-encoded 32-bit integer.
 pub(super) fn unzigzag32(value: u32) -> i32 {
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
-/// From the wire's unsigned number to the signed one.
+/// Decodes a zigzag-encoded 64-bit integer.
 pub(super) fn unzigzag64(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }

@@ -1,4 +1,4 @@
-//! One record's fields, passed over without looking at the payload.
+//! Scans the fields of one record, skipping over its key, value and headers.
 //!
 //! ```text
 //! record = length varint, attributes i8, timestamp delta varlong, offset delta varint, key, value, header count varint, header*
@@ -11,17 +11,17 @@ use super::{
     input::{Input, Stop},
 };
 
-/// What validation wants to know of a record.
+/// The fields of a record that validation needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outline {
-    /// Without the length field itself.
+    /// The size in bytes, excluding the length field.
     pub(super) size: u32,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) has_key: bool,
 }
 
-/// Passes over one record and checks that its fields fill exactly the length that it declares.
+/// Scans one record and checks that its fields add up to exactly its declared length.
 #[inline(always)]
 pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Result<Outline, Stop> {
     let length = u64::try_from(input.varint()?).map_err(|_| RecordFault::Size)?;
@@ -47,7 +47,8 @@ pub(super) fn walk_record(input: &mut impl Input, sink: &mut impl IdSink) -> Res
     Ok(Outline { size: length as u32, timestamp_delta, offset_delta, has_key })
 }
 
-/// `is_new` says for each part whether its schema id is new to the sink. Returns the same after the headers.
+/// Scans a record's headers. `is_new` indicates for each part whether its schema id is new to the sink; the
+/// updated flags are returned.
 #[inline(always)]
 fn walk_headers(
     input: &mut impl Input,
@@ -85,8 +86,8 @@ fn walk_headers(
     Ok(is_new)
 }
 
-/// Passes over a length and that many bytes, which may hold the schema id of `part`. Returns whether they are not null, and whether
-/// that id is new to the sink.
+/// Skips a nullable, length-prefixed field, which may hold the schema id of `part`. Returns whether the field
+/// is non-null, and whether that id is new to the sink.
 #[inline(always)]
 fn skip_nullable(
     input: &mut impl Input,

@@ -1,4 +1,4 @@
-//! Frames and records written down byte by byte from the protocol guide and from Kafka's own topics.
+//! Golden frames and records, transcribed from the protocol guide and from Kafka's internal topics.
 
 use protocol::{
     ErrorCode, Message, Request,
@@ -11,7 +11,7 @@ use protocol::{
 };
 use std::borrow::Cow;
 
-/// Bytes from hexadecimal digits; anything else in the text is for the reader.
+/// Decodes hexadecimal digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text
         .split_whitespace()
@@ -21,7 +21,7 @@ fn hex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 
-/// The request encodes to these bytes, and these bytes decode to the request.
+/// Asserts that the request encodes to `frame`, and that `frame` decodes to the request.
 fn request<'a, M: Request<'a> + PartialEq + std::fmt::Debug>(frame: &'a [u8], message: M, version: i16) {
     let written = encode_request(7, Some("rdkafka"), &message, version).unwrap().concat();
     assert_eq!(written, frame);
@@ -33,7 +33,7 @@ fn request<'a, M: Request<'a> + PartialEq + std::fmt::Debug>(frame: &'a [u8], me
     d.finish().unwrap();
 }
 
-/// The record encodes to these bytes, and these bytes decode to the record.
+/// Asserts that the record encodes to `bytes`, and that `bytes` decode to the record.
 fn record<'a, M: Message<'a> + PartialEq + std::fmt::Debug>(bytes: &'a [u8], message: M, version: i16) {
     assert_eq!(encode_versioned(&message, version).unwrap(), bytes);
     assert_eq!(decode_versioned::<M>(bytes).unwrap(), (version, message));

@@ -1,11 +1,10 @@
-//! Bytes that no honest sender would send: decoding them must not panic and must allocate little.
+//! Malformed and malicious frames. Decoding them must not panic, and must stay within the memory bound.
 
 use crate::counting_allocator::peak_of;
 use crate::gen_values::{Gen, Generate};
 use protocol::{Decoder, Encoder, Message, messages, wire::MEMORY_FACTOR};
 
 /// Decodes a frame and checks that its peak memory stays within the documented bound.
-/// What can be read must be written again, in bytes that are stable from then on.
 fn attack<'a, M: Message<'a>>(frame: &'a [u8], version: i16) -> Option<M> {
     let (message, allocated) = peak_of(|| M::decode(&mut Decoder::new(frame), version));
     let allowed = MEMORY_FACTOR * frame.len();
@@ -19,7 +18,7 @@ fn encode<'a, M: Message<'a>>(message: &M, version: i16) -> Vec<u8> {
     e.finish_contiguous().to_vec()
 }
 
-/// Lengths that promise far more than a frame holds: 2^31-1 as four bytes and as varints with and without null.
+/// Length prefixes that far exceed any test frame, as four-byte integers and as varints.
 const HUGE: [&[u8]; 5] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff, 0x07],

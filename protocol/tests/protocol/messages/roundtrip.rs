@@ -1,4 +1,4 @@
-//! Every message in every version through our own codec, also those that no oracle knows.
+//! Round-trip tests of every message in every version, including those that the oracle lacks.
 
 use crate::gen_values::{Gen, Generate};
 use protocol::{DecodeError, Decoder, EncodeError, Encoder, Message, messages};

@@ -118,7 +118,8 @@ mod tests {
 
     use super::*;
 
-    /// From `keytool -genkeypair -storetype JKS -keyalg EC -alias broker -storepass storepass -keypass keypass`.
+    /// From `keytool -genkeypair -storetype JKS -keyalg EC -alias broker -storepass storepass -keypass
+    /// keypass`.
     const KEYSTORE: &[u8] = include_bytes!("keystore.jks");
 
     #[test]

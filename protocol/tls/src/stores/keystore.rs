@@ -7,11 +7,11 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::store::{Purpose, Source, Store};
 
-/// Where an endpoint's own certificate and key are.
+/// The locations of an endpoint's own certificate and key.
 pub struct Keystore<'a> {
     /// The certificates, in any order.
     pub certificates: Source<'a>,
-    /// None: the key is with the certificates.
+    /// `None` if the key is stored with the certificates.
     pub key: Option<Source<'a>>,
     /// `ssl.keystore.password`
     pub password: Option<&'a str>,
@@ -20,7 +20,8 @@ pub struct Keystore<'a> {
 }
 
 impl Keystore<'_> {
-    /// The first usable key with its chain. Of several keys, those of valid end-entity certificates come first.
+    /// The first usable key with its chain. Of several keys, those of valid end-entity certificates come
+    /// first.
     pub fn load(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
         let with_keys = Purpose::Identity(self.key_password.or(self.password));
         let purpose = if self.key.is_some() { Purpose::Trust } else { with_keys };

@@ -1,4 +1,5 @@
-//! Keystores and truststores in the forms that Kafka reads. As in the JDK, the content decides the format, and not the configured type.
+//! Keystores and truststores in the forms that Kafka reads. As in the JDK, the content decides the format,
+//! and not the configured type.
 //!
 //! - `store`: the certificates and keys of one file or setting;
 //! - `pem`, `jks`, `pkcs12`: the formats;

@@ -10,7 +10,8 @@ use super::store::{Purpose, Store};
 const BEGIN: &str = "-----BEGIN ";
 
 pub(super) fn parse(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String> {
-    // PEM is ASCII, so dropping all else also decodes UTF-16. Environment variables keep the escapes of a properties file.
+    // PEM is ASCII, so dropping all else also decodes UTF-16. Environment variables keep the escapes of a
+    // properties file.
     let text: String = bytes.iter().filter(|byte| matches!(byte, 1..0x80)).copied().map(char::from).collect();
     let text = text.replace("\\n", "\n").replace("\\r", "").replace('\\', "");
     if !text.contains(BEGIN) {

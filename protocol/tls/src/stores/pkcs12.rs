@@ -38,8 +38,8 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) 
     Ok(Store { certificates: certificates.collect(), keys: keys(&archive) })
 }
 
-/// Decrypts an `EncryptedPrivateKeyInfo` as the only entry of a store (RFC 7292). The PKCS#8 libraries lack PBE-SHA1-3DES, which Kafka's users have
-/// because older JDKs lack PBES2.
+/// Decrypts an `EncryptedPrivateKeyInfo` as the only entry of a store (RFC 7292). The PKCS#8 libraries lack
+/// PBE-SHA1-3DES, which Kafka's users have because older JDKs lack PBES2.
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<PrivateKeyDer<'static>>, String> {
     const VERSION: &[u8] = b"\x02\x01\x03";
     const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";

@@ -13,7 +13,7 @@ use crate::der::SEQUENCE;
 
 const STORE_BYTES_MAX: usize = 16 << 20;
 
-/// Where a store is. Both variants start with the name of the setting, for messages.
+/// The location of a store. The first field of each variant is the name of the setting, for error messages.
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     /// A PEM, JKS or PKCS#12 file.
@@ -31,10 +31,10 @@ impl fmt::Display for Source<'_> {
     }
 }
 
-/// What a store is read for.
+/// Selects the entries to read from a store.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
-    /// The trusted entries. Of a key's chain, the JDK trusts only the first certificate.
+    /// The trusted entries. The JDK trusts only the first certificate of a key's chain.
     Trust,
     /// All certificates, and the keys, which may have this password.
     Identity(Option<&'a str>),

@@ -1,4 +1,5 @@
-//! tools/compat/schemas also compares texts, verdicts and records with Avro's Java library.
+//! Tests of Avro schemas and records. tools/compat/schemas also compares texts, verdicts and records with
+//! Avro's Java library.
 
 use schemas::Format::Avro;
 

@@ -1,3 +1,4 @@
+//! Tests of JSON Schema: compatibility, references and validation.
 use schemas::Format::Json;
 
 use super::{assert_invalid, assert_verdicts, parse, try_parse};

@@ -29,7 +29,8 @@ fn assert_invalid(format: Format, cases: &[(&str, &str)]) {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// In each line, `A >> B` means that only A reads the other's data, `==` that both do, and `<>` that neither does.
+/// In each line, `A >> B` means that only A reads the other's data, `==` that both do, and `<>` that neither
+/// does.
 fn assert_verdicts(parse: impl Fn(&str) -> Parsed, table: &str) {
     let mut wrong = Vec::new();
     for line in table.trim().lines() {

@@ -1,3 +1,4 @@
+//! Property tests of the JSON parser and the three schema formats.
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};

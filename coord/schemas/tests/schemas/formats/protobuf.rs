@@ -1,3 +1,4 @@
+//! Tests of Protobuf schemas and records.
 use base64::prelude::{BASE64_STANDARD, Engine};
 use schemas::Format::Protobuf;
 

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::parse;
 
-/// Stands for the documentation in generated schemas.
+/// A placeholder for the documentation in generated schemas.
 const DOC: &str = "DOC";
-/// Stands for a number that occurs only once in a schema.
+/// A placeholder for a number that occurs only once in a schema.
 const UNIQUE: char = '@';
 
 fn check(format: Format, text: &str) -> Result<(), TestCaseError> {

@@ -1,4 +1,5 @@
-//! The texts that a file, a serializer and another registry have for one schema.
+//! Tests that equivalent spellings of a schema, as written by hand, by serializers or by other registries,
+//! have the same identity.
 
 use schemas::registry::{Placement, Schema, State};
 use schemas::{Format, Parsed, Source};
@@ -11,7 +12,8 @@ fn shared_parts(format: Format, texts: [&str; 2]) -> usize {
     one.iter().zip(&other).take_while(|(one, other)| one == other).count()
 }
 
-/// Each text also finds the others among the stored schemas.
+/// Asserts that all texts have the same identity, and that each is found as a possible spelling of the
+/// others.
 fn assert_one_schema(format: Format, texts: &[&str]) {
     let schema = |text: String| Schema { format, text, ..Schema::default() };
     for stored in texts {
