@@ -1,4 +1,4 @@
-//! The coordinator of one partition of `__consumer_offsets`: its state, its replay, its clock.
+//! The group coordinator of one `__consumer_offsets` partition: its state, record replay and timers.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -25,14 +25,14 @@ use super::streams::TransientTable;
 use super::table::GroupTable;
 use super::timers::Timer;
 
-/// How long work that nobody waits for rests after its records could not be appended, in ms.
+/// The backoff of background cleanup after its records could not be appended.
 const REFUSED_REST_MS: i64 = 10_000;
 
 /// All groups, and their offsets, of one partition of `__consumer_offsets`.
 ///
-/// Calls that take a request change what need not survive at once and return an [`Output`]; what must survive changes in
-/// [`Coordinator::replay`] only. The caller appends an output's records and replays them before the next call, or says that it could
-/// not ([`Coordinator::append_refused`]).
+/// Request handlers change transient state immediately and return an [`Output`]. Persistent state changes
+/// only in [`Coordinator::replay`]. Before the next call, the caller must either append and replay the
+/// output's records, or report the failure with [`Coordinator::append_refused`].
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) config: Rc<GroupConfig>,
@@ -50,12 +50,12 @@ pub struct GroupCoordinator {
     pub(super) now: Now,
     /// The sender of the current request, if ACLs are enforced.
     pub(super) principal: Option<Principal>,
-    /// Whether the partition has been loaded; sessions run from then on.
+    /// Whether the partition has been loaded. Session timers start only then.
     pub(super) is_loaded: bool,
 }
 
 impl GroupCoordinator {
-    /// A coordinator without groups. Member ids come from `seed`, which should be random.
+    /// Creates an empty coordinator. Member ids are generated from `seed`, which should be random.
     pub fn new(config: Rc<GroupConfig>, seed: u64) -> Self {
         GroupCoordinator {
             config,
@@ -75,23 +75,23 @@ impl GroupCoordinator {
         }
     }
 
-    /// Counts this coordinator's state against limits that it shares with others. Without this call it has no limits.
+    /// Counts this coordinator's state against limits that it shares with others. Without this call it has no
+    /// limits.
     pub fn share_memory(&mut self, memory: Rc<GroupMemory>) {
         self.memory = MemoryShare::new(memory);
         self.account_memory();
     }
 
-    /// Changes the configs; timers that run keep their deadlines.
+    /// Replaces the config. Running timers keep their deadlines.
     pub fn set_config(&mut self, config: Rc<GroupConfig>) {
         self.config = config;
     }
 
-    /// How many groups there are.
     pub fn group_count(&self) -> usize {
         self.groups.len()
     }
 
-    /// How many offsets are committed.
+    /// The number of committed offsets.
     pub fn offset_count(&self) -> usize {
         self.offsets.len()
     }
@@ -101,12 +101,11 @@ impl GroupCoordinator {
         &self.offsets
     }
 
-    /// The groups by name.
+    /// The groups, ordered by id.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&str, &Group)> {
         self.groups.iter().map(|(group_id, group)| (&**group_id, group))
     }
 
-    /// A group.
     pub fn group(&self, group_id: &str) -> Option<&Group> {
         self.groups.get(group_id)
     }
@@ -140,7 +139,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers every request that waits, with an error: the coordinator is about to end.
+    /// Fails all pending requests with `code` before the coordinator is unloaded.
     pub fn resign(&mut self, code: ErrorCode) -> Output {
         let mut output = Output::default();
         for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
@@ -153,18 +152,18 @@ impl GroupCoordinator {
     }
 
     pub(super) fn advance_clock(&mut self, now: Now) {
-        debug_assert!(now.monotonic >= self.now.monotonic, "nobody sets this clock");
+        debug_assert!(now.monotonic >= self.now.monotonic, "the monotonic clock went backwards");
         self.now = now;
         self.principal = None;
     }
 
-    /// Begins a request that may take memory.
+    /// Advances the clock, and records the request's principal for memory admission.
     pub(super) fn begin_request(&mut self, context: &RequestContext<'_>) {
         self.advance_clock(context.now);
         self.principal = context.rights.map(|rights| rights.asker.principal.clone());
     }
 
-    /// Runs one operation on a classic group; nothing happens if there is none of this name.
+    /// Runs an operation on a classic group. Does nothing if no classic group has this id.
     pub(super) fn classic_operation(
         &mut self,
         group_id: &str,
@@ -186,14 +185,15 @@ impl GroupCoordinator {
         output.unwrap_or_default()
     }
 
-    /// Removes a classic group with its timers. Requests that wait must have been answered.
+    /// Removes a classic group and its timers. The group must have no pending requests.
     pub(super) fn remove_classic_group(&mut self, group_id: &str) {
         let _ = self.classic_operation(group_id, |operation, _| operation.cancel_timers());
         self.groups.remove(group_id);
         self.account_memory();
     }
 
-    /// Drops a group that nothing is known of any more and that no record tells of.
+    /// Removes a simple group that has neither committed nor pending offsets. It has no record, so it needs
+    /// no tombstone.
     pub(super) fn drop_group_without_content(&mut self, group_id: &str) {
         if let Some(Group::Classic(group)) = self.groups.get(group_id)
             && group.is_simple()
@@ -205,7 +205,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Puts a classic group without members in the place of a consumer or streams group without members, whose tombstones go to `records`.
+    /// Replaces an empty consumer or streams group with an empty classic group, and adds the old group's
+    /// tombstones to `records`.
     pub(super) fn replace_empty_group(
         &mut self,
         group_id: &Rc<str>,
@@ -219,7 +220,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Puts the group back whose tombstones could not be appended; whoever waits in its successor is told.
+    /// Restores a replaced group whose tombstones could not be appended, and fails the pending requests of
+    /// its replacement.
     fn restore_replaced_group(&mut self, record: &GroupRecord<'_>, code: ErrorCode) -> Output {
         let group_id = match record {
             GroupRecord::ConsumerGroupMetadata(key, None) => &*key.group_id,
@@ -243,7 +245,7 @@ impl GroupCoordinator {
         output
     }
 
-    /// The records that end a group without members; its offsets are not among them.
+    /// Adds the tombstones of an empty group to `records`, excluding those of its offsets.
     pub(super) fn group_tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
         match self.groups.get(group_id) {
             Some(Group::Classic(_)) => records.push(group_metadata_tombstone(group_id)),
@@ -267,7 +269,7 @@ impl Coordinator for GroupCoordinator {
             GroupRecord::GroupMetadata(key, Some(value)) => {
                 let group = match self.groups.remove(&key.group) {
                     Some((group_id, Group::Classic(group))) => (group_id, group),
-                    // A group of another type has become a classic one.
+                    // A group of another type was converted to a classic group.
                     Some((group_id, _)) => (group_id.clone(), Box::new(ClassicGroup::new(group_id))),
                     None => {
                         let group_id: Rc<str> = (&*key.group).into();
@@ -358,7 +360,8 @@ impl Coordinator for GroupCoordinator {
         do_due(self, |this| this.timers.pop_due(now.monotonic), Self::timer_fired)
     }
 
-    /// Groups go back to where they can go on from.
+    /// Fails the output's replies, and rolls back transient state so that the affected groups can make
+    /// progress.
     fn append_refused(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
         self.advance_clock(now);
         let replies = output.replies.into_iter().map(|(token, reply)| (token, reply.failed(code))).collect();

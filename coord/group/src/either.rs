@@ -1,4 +1,4 @@
-//! A group of any type.
+//! `Group`, which dispatches over the four group types.
 
 use protocol::ErrorCode;
 
@@ -14,7 +14,7 @@ pub enum GroupType {
     Classic,
     /// The consumer protocol of KIP-848.
     Consumer,
-    /// Queues (KIP-932).
+    /// Share groups (KIP-932).
     Share,
     /// The streams protocol of KIP-1071.
     Streams,
@@ -32,21 +32,19 @@ impl GroupType {
     }
 }
 
-/// A group. A name belongs to one group, whichever protocol it speaks.
+/// A group of any type. All types share one namespace of group ids.
 #[derive(Debug)]
 pub enum Group {
     /// A group of the classic protocol, or one that only commits offsets.
     Classic(Box<ClassicGroup>),
     /// A group of the consumer protocol.
     Consumer(Box<ConsumerGroup>),
-    /// A share group.
     Share(Box<ShareGroup>),
     /// A group of the streams protocol.
     Streams(Box<StreamsGroup>),
 }
 
 impl Group {
-    /// The group's protocol.
     pub fn group_type(&self) -> GroupType {
         match self {
             Group::Classic(_) => GroupType::Classic,
@@ -66,7 +64,7 @@ impl Group {
         }
     }
 
-    /// Kind of protocol of the members; empty if the group only holds offsets.
+    /// The members' protocol type; empty for a simple group.
     pub fn protocol_type(&self) -> &str {
         match self {
             Group::Classic(group) => group.protocol_type().unwrap_or_default(),
@@ -86,13 +84,13 @@ impl Group {
         }
     }
 
-    /// The estimated size of what remains when it is empty, without offsets.
+    /// The group's estimated size, excluding members and offsets.
     pub(super) fn own_bytes(&self, group_id: &str) -> usize {
         let topology_bytes = if let Group::Streams(group) = self { group.topology_bytes() } else { 0 };
         super::memory::group_bytes(group_id) + topology_bytes
     }
 
-    /// The estimated size of its members.
+    /// The estimated size of the group's members.
     pub(super) fn member_bytes(&self, group_id: &str) -> usize {
         match self {
             Group::Classic(group) => group.member_bytes(),
@@ -102,7 +100,8 @@ impl Group {
         }
     }
 
-    /// Whether a member has subscribed to the topic, as far as that is known.
+    /// Whether any member subscribes to the topic. Classic consumers with unknown subscriptions are assumed
+    /// to.
     pub(super) fn is_subscribed_to_topic(&self, topic: &str) -> bool {
         match self {
             Group::Classic(group) => group.is_subscribed_to_topic(topic),
@@ -112,7 +111,7 @@ impl Group {
         }
     }
 
-    /// Whether offsets may be deleted, topic by topic.
+    /// Checks that the group allows OffsetDelete. The caller checks subscriptions per topic.
     pub(super) fn validate_offset_delete(&self) -> Result<(), ErrorCode> {
         match self {
             Group::Classic(group) => group.validate_offset_delete(),

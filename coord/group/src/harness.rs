@@ -1,4 +1,4 @@
-//! A coordinator with a clock of its own and a log, for tests: it does what a shell does, in memory.
+//! A test harness that hosts a coordinator with an in-memory log and a manual clock.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,15 +26,15 @@ use super::coordinator::GroupCoordinator;
 use super::either::Group;
 use super::record::GroupRecord;
 
-/// The name of the group in tests that have one.
+/// The default group id in tests.
 pub const GROUP: &str = "group";
 
-/// What the log of a coordinator has.
+/// An entry of the coordinator's log.
 #[derive(Clone)]
 pub enum Logged {
-    /// A record, and the transaction that it belongs to.
+    /// A record, with its producer id if it is transactional.
     Record { key: Bytes, value: Option<Bytes>, producer_id: Option<i64> },
-    /// The end of a producer's transaction.
+    /// A transaction marker.
     Marker { producer_id: i64, is_commit: bool },
 }
 
@@ -53,19 +53,19 @@ impl Logged {
     }
 }
 
-/// A coordinator, its log, its clock, and the answers it has given.
+/// A coordinator with its log, its clock and all of its replies.
 pub struct Harness {
     pub coordinator: GroupCoordinator,
     pub log: Vec<Logged>,
     pub now_ms: i64,
-    /// By how much the wall clock is ahead of where it began.
+    /// The offset of the wall clock from the monotonic clock.
     pub wall_ahead_ms: i64,
-    /// The same of the time that offsets expire by.
+    /// The offset of the clock that is used for offset expiry.
     pub proven_ahead_ms: i64,
     pub replies: BTreeMap<ReplyToken, GroupReply>,
-    /// Why nothing can be appended at the moment.
+    /// If set, appends fail with this error.
     pub refuses: Option<ErrorCode>,
-    /// Who sends the requests; none if ACLs are not enforced.
+    /// The principal of all requests; `None` if ACLs are not enforced.
     pub principal: Option<Principal>,
     next_token: u64,
 }
@@ -102,7 +102,7 @@ impl Harness {
         }
     }
 
-    /// Makes a request, and does what comes of it.
+    /// Runs a request and applies its output.
     pub fn call(
         &mut self,
         api_version: i16,
@@ -135,17 +135,17 @@ impl Harness {
             && !output.records.is_empty()
         {
             output = self.coordinator.append_refused(output, code, self.now());
-            assert!(output.records.is_empty(), "these tests refuse nothing that follows from a refusal");
+            assert!(output.records.is_empty(), "a failed append must not produce more records");
         }
         for record in &output.records {
             let (key, value) = record.encode().unwrap();
             let decoded = GroupRecord::decode(&key, value.as_deref()).unwrap();
-            assert_eq!(decoded, *record, "what is read is what was written");
+            assert_eq!(decoded, *record, "records must round-trip");
             let producer_id = output.transaction.map(|producer| producer.id);
             self.append(Logged::Record { key, value, producer_id });
         }
         for (token, reply) in output.replies {
-            assert!(self.replies.insert(token, reply).is_none(), "a request was answered twice");
+            assert!(self.replies.insert(token, reply).is_none(), "a request got two responses");
         }
     }
 
@@ -154,12 +154,12 @@ impl Harness {
         self.log.push(logged);
     }
 
-    /// The marker of a transaction comes.
+    /// Appends a transaction marker.
     pub fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
         self.append(Logged::Marker { producer_id, is_commit });
     }
 
-    /// Lets time pass, and what is due happen when it is.
+    /// Advances the clock, firing each timer at its deadline.
     pub fn pass(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         let mut rounds = 0;
@@ -169,12 +169,12 @@ impl Harness {
             let output = self.coordinator.tick(self.now());
             self.carry_out(output);
             rounds += 1;
-            assert!(rounds < 100_000, "the coordinator is never done");
+            assert!(rounds < 100_000, "timers keep firing");
         }
         self.now_ms = end_ms;
     }
 
-    /// A coordinator that has loaded the log as it is now.
+    /// Returns a new harness whose coordinator has loaded the current log.
     pub fn reloaded(&self) -> Harness {
         let mut harness = Harness::with(|config| *config = (*self.coordinator.config).clone());
         harness.coordinator = GroupCoordinator::new(self.coordinator.config.clone(), 8);
@@ -189,7 +189,7 @@ impl Harness {
     pub fn classic(&self, group_id: &str) -> &ClassicGroup {
         match self.coordinator.group(group_id) {
             Some(Group::Classic(group)) => group,
-            other => panic!("{group_id} is no classic group but {other:?}"),
+            other => panic!("{group_id} is not a classic group: {other:?}"),
         }
     }
 
@@ -227,7 +227,7 @@ impl Harness {
         }
     }
 
-    /// A join that is answered at once.
+    /// Sends a JoinGroup and returns its response, which must be immediate.
     pub fn join_now(&mut self, join: &Join<'_>) -> JoinGroupResponse<'static> {
         let token = self.join(join);
         self.joined(token).clone()
@@ -256,7 +256,7 @@ impl Harness {
         self.call(5, |coordinator, context| coordinator.sync_group(context, &request))
     }
 
-    /// A SyncGroup of the current generation.
+    /// Sends a SyncGroup for the current generation.
     pub fn sync(&mut self, member_id: &str, assignments: &[(&str, &str)]) -> ReplyToken {
         let generation_id = self.classic(GROUP).generation_id();
         self.sync_as(member_id, generation_id, None, assignments)
@@ -265,7 +265,7 @@ impl Harness {
     pub fn synced(&self, token: ReplyToken) -> &SyncGroupResponse<'static> {
         match self.replies.get(&token) {
             Some(GroupReply::SyncGroup(reply)) => reply,
-            other => panic!("{token:?} has not synchronized: {other:?}"),
+            other => panic!("{token:?} has no SyncGroup response: {other:?}"),
         }
     }
 
@@ -336,7 +336,7 @@ impl Harness {
         }
     }
 
-    /// The same with a transaction.
+    /// Like `commit`, but sends a TxnOffsetCommit.
     pub fn commit_in_transaction(&mut self, producer_id: i64, commit: &Commit<'_>) -> ErrorCode {
         let request = TxnOffsetCommitRequest {
             transactional_id: "application".into(),
@@ -367,7 +367,7 @@ impl Harness {
         }
     }
 
-    /// What somebody is told who does not want to hear what an open transaction is about to change; all partitions of [`GROUP`] if none is named.
+    /// Fetches offsets of [`GROUP`] with `require_stable`. `None` selects all partitions.
     pub fn fetch_stable(&self, partition: Option<i32>) -> Vec<(i32, i64, ErrorCode)> {
         let topics = partition.map(|partition| {
             let partition_indexes = vec![partition];
@@ -398,7 +398,8 @@ impl Harness {
         self.coordinator.offset_fetch(&request, false).topics[0].partitions[0].committed_offset
     }
 
-    /// A stable group of so many dynamic members, the leader first, who were assigned `assignment-0`, `assignment-1`, …
+    /// Creates a stable group of dynamic members with the assignments `assignment-0`, `assignment-1`, …
+    /// Returns their ids, the leader first.
     pub fn stable_group(&mut self, members: usize) -> Vec<String> {
         let ids: Vec<String> =
             (0..members).map(|_| self.join_now(&Join::default()).member_id.into_owned()).collect();
@@ -418,7 +419,7 @@ impl Harness {
     }
 }
 
-/// A JoinGroup, with what most tests want.
+/// The parameters of a JoinGroup, with defaults that suit most tests.
 #[derive(Clone)]
 pub struct Join<'a> {
     pub version: i16,
@@ -446,7 +447,7 @@ impl Default for Join<'_> {
     }
 }
 
-/// An OffsetCommit of one partition, with what most tests want.
+/// The parameters of a single-partition OffsetCommit, with defaults that suit most tests.
 #[derive(Clone)]
 pub struct Commit<'a> {
     pub version: i16,
@@ -480,7 +481,7 @@ impl Default for Commit<'_> {
     }
 }
 
-/// What a consumer sends that subscribes to these topics.
+/// Encodes a consumer's subscription to `topics`.
 pub fn subscription(topics: &[&str]) -> Vec<u8> {
     let mut bytes = vec![0, 1];
     bytes.extend(i32::try_from(topics.len()).unwrap().to_be_bytes());

@@ -1,11 +1,12 @@
-//! Member ids: a name and a random UUID.
+//! Generates member ids, which consist of a prefix and a random UUID.
 
 use std::rc::Rc;
 
-/// Bytes of a client's name that go into a member id; strings of the protocol hold 32,767 bytes, and ids are sent to every leader.
+/// The maximum length of a member id's prefix. Protocol strings are limited to 32,767 bytes, and the group
+/// leader receives all ids.
 const MAX_NAME_BYTES: usize = 1_024;
 
-/// Makes UUIDs from a seed (SplitMix64), so that a run can be repeated.
+/// Generates UUIDs from a seed (SplitMix64), so that runs are reproducible.
 #[derive(Debug)]
 pub(super) struct IdGenerator {
     state: u64,
@@ -30,7 +31,7 @@ impl IdGenerator {
         uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
     }
 
-    /// An id for a member of this name: that of its static membership, or the client's.
+    /// Generates a member id. `prefix` is the group instance id or the client id.
     pub(super) fn member_id(&mut self, name: &str) -> Rc<str> {
         let end = name.floor_char_boundary(MAX_NAME_BYTES);
         format!("{}-{}", &name[..end], self.uuid().hyphenated()).into()

@@ -1,7 +1,7 @@
 //! Limits on the memory that clients can make the group coordinators of a shard use.
 //!
-//! Sizes are estimates that include the maps and timers around each item. Replay is never limited, so existing data always loads; only
-//! requests that would add to a full [`Pool`] are rejected.
+//! Sizes are estimates that include the maps and timers around each item. Replay is never limited, so
+//! existing data always loads; only requests that would add to a full [`Pool`] are rejected.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,57 +13,58 @@ use tracing::warn;
 
 const LOGGER: &str = "coord::group::memory";
 
-/// Existing members and offsets may grow until a pool holds this multiple of its limit, so that new ones are rejected first.
+/// Existing members and offsets may grow until a pool holds this multiple of its limit, so that new ones are
+/// rejected first.
 const GROWTH_FACTOR: usize = 2;
-/// The shortest time between two warnings about one pool, in ms.
+/// The minimum interval between warnings about one pool.
 const WARNING_INTERVAL_MS: i64 = 60_000;
 
-/// A group, without members and offsets.
+/// The size of a group, excluding members and offsets.
 pub(super) fn group_bytes(group_id: &str) -> usize {
     4_096 + 3 * group_id.len()
 }
 
-/// A topic for which a group has offsets.
+/// The overhead of each topic for which a group has offsets.
 pub(super) fn topic_bytes(topic: &str) -> usize {
     1_024 + topic.len()
 }
 
-/// A committed offset.
+/// The size of a committed offset.
 pub(super) fn offset_bytes(metadata: &str) -> usize {
     160 + metadata.len()
 }
 
-/// An offset of an open transaction, or a commit's record; both hold the names of group and topic.
+/// The size of a pending transactional offset or a commit record. Both hold the group id and topic name.
 pub(super) fn pending_offset_bytes(group_id: &str, topic: &str, metadata: &str) -> usize {
     512 + group_id.len() + topic.len() + metadata.len()
 }
 
-/// A member with these ids and client names, without its subscription and assignment.
+/// The size of a member with these strings, excluding its subscription and assignment.
 pub(super) fn member_bytes<'a>(names: impl IntoIterator<Item = &'a str>) -> usize {
     1_024 + 2 * names.into_iter().map(str::len).sum::<usize>()
 }
 
-/// A member id that was handed out and has not joined yet.
+/// The size of a member id that was issued but has not joined yet.
 pub(super) fn pending_member_bytes(member_id: &str) -> usize {
     256 + member_id.len()
 }
 
-/// One protocol of a classic member.
+/// The size of one protocol of a classic member.
 pub(super) fn protocol_bytes(name: &str, metadata: &[u8]) -> usize {
     128 + name.len() + metadata.len()
 }
 
-/// The topic names of a subscription.
+/// The size of a subscription's topic names.
 pub(super) fn subscription_bytes(topics: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
     topics.into_iter().map(|topic| 64 + topic.as_ref().len()).sum()
 }
 
-/// A member's target assignment in a consumer group, and the current assignment that follows it.
+/// The size of a consumer group member's target assignment plus its eventual current assignment.
 pub(super) fn assignment_bytes(partitions: usize) -> usize {
     160 * partitions
 }
 
-/// A part of the state with a limit of its own, so that old offsets cannot keep consumers from joining.
+/// A category of state with its own limit, so that old offsets cannot prevent consumers from joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pool {
     /// Groups, their topologies and their committed offsets.
@@ -75,10 +76,9 @@ pub enum Pool {
 }
 
 impl Pool {
-    /// All pools.
     pub const ALL: [Pool; 3] = [Pool::Offsets, Pool::PendingOffsets, Pool::Members];
 
-    /// Its name in metrics and logs.
+    /// The pool's name in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Pool::Offsets => "offsets",
@@ -91,21 +91,21 @@ impl Pool {
 /// Bytes that a request would add to a pool.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Growth {
-    /// For something that does not exist yet.
+    /// For a new item.
     New(usize),
-    /// For a member or offset that exists.
+    /// For an existing member or offset.
     Existing(usize),
 }
 
-/// Who asks for memory, and for which group.
+/// The principal and group that request memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Claimant<'a> {
-    /// None if ACLs are not enforced.
+    /// `None` if ACLs are not enforced.
     pub principal: Option<&'a Principal>,
     pub group_id: &'a str,
-    /// What the same request has been granted before. The pool does not hold it yet.
+    /// Bytes already granted to the same request, which the pool's usage does not include yet.
     pub claimed_bytes: usize,
-    /// Whether the memory is normally kept, so that its release need not be credited.
+    /// Whether the memory is normally never released, so that no release needs to be credited to the reserve.
     pub is_permanent: bool,
 }
 
@@ -137,7 +137,7 @@ impl GroupMemory {
         GroupMemory { shard_bytes, pools: Default::default() }
     }
 
-    /// The size from which a pool takes nothing new.
+    /// The size above which a pool rejects new items.
     pub fn limit_bytes(&self, pool: Pool) -> usize {
         match pool {
             Pool::Offsets => self.shard_bytes / 8,
@@ -146,17 +146,16 @@ impl GroupMemory {
         }
     }
 
-    /// The size of a pool.
     pub fn used_bytes(&self, pool: Pool) -> usize {
         self.pools[pool as usize].bytes.get()
     }
 
-    /// How many joins, assignments and offsets were rejected because a pool was full.
+    /// The number of joins, assignments and offsets that were rejected because the pool was full.
     pub fn rejections(&self, pool: Pool) -> u64 {
         self.pools[pool as usize].rejections.get()
     }
 
-    /// Whether the pool or the claimant's reserve has room. A rejection is counted and logged.
+    /// Whether the pool or the claimant's reserve has enough capacity. Rejections are counted and logged.
     pub(super) fn admits(
         &self,
         pool: Pool,

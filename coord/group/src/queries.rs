@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups, DeleteGroups.
+//! The ListGroups, DescribeGroups and DeleteGroups handlers.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -15,12 +15,13 @@ use super::coordinator::GroupCoordinator;
 use super::either::Group;
 use super::offsets::offset_tombstone;
 
-/// First version of DescribeGroups that says GROUP_ID_NOT_FOUND (KIP-1043); before, such a group is Dead.
+/// The first DescribeGroups version that returns GROUP_ID_NOT_FOUND (KIP-1043). Earlier versions only report
+/// the state Dead.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
 impl GroupCoordinator {
-    /// The groups in one of the states (any, if none is given) and of one of the types (any, if none is given). Names are compared
-    /// without regard to the case of letters.
+    /// Lists the groups that match the state and type filters. Filters are case-insensitive, and an empty one
+    /// matches all groups.
     pub fn list_groups(&self, states: &[Cow<'_, str>], types: &[Cow<'_, str>]) -> Vec<ListedGroup<'static>> {
         let is_among = |names: &[Cow<'_, str>], name: &str| {
             names.is_empty() || names.iter().any(|candidate| candidate.eq_ignore_ascii_case(name))
@@ -39,7 +40,7 @@ impl GroupCoordinator {
             .collect()
     }
 
-    /// Describes classic groups (DescribeGroups), one entry for each name.
+    /// Handles DescribeGroups, which covers only classic groups. Returns one entry per group id.
     pub fn describe_groups(&self, api_version: i16, groups: &[Cow<'_, str>]) -> Vec<DescribedGroup<'static>> {
         groups.iter().map(|group_id| self.describe_group(api_version, group_id)).collect()
     }
@@ -62,7 +63,7 @@ impl GroupCoordinator {
         described
     }
 
-    /// Deletes groups without members, and their offsets.
+    /// Deletes empty groups and their offsets.
     pub fn delete_groups(&mut self, context: &RequestContext<'_>, groups: &[Cow<'_, str>]) -> Output {
         self.advance_clock(context.now);
         let mut records = Vec::new();
@@ -97,7 +98,8 @@ impl GroupCoordinator {
 }
 
 fn describe(group: &ClassicGroup) -> DescribedGroup<'static> {
-    // What the members bring along and what they got is shown when both belong to one generation.
+    // Metadata and assignments are returned only for a stable group, where both belong to the same
+    // generation.
     let protocol = match group.state() {
         ClassicGroupState::Stable => group.protocol_name(),
         _ => None,

@@ -1,7 +1,7 @@
 //! The records of `__consumer_offsets`, in Kafka's own formats.
 //!
-//! A key begins with a 16-bit number that says which kind of record it is; a value begins with the 16-bit version of its layout. A
-//! record without a value is a tombstone. The layouts are in `protocol/schema/coordinator_records.txt`; Kafka has the same in
+//! A key starts with a 16-bit record type, and a value with a 16-bit schema version. A record without a value
+//! is a tombstone. The schemas are in `protocol/schema/coordinator_records.txt`, and match Kafka's
 //! `group-coordinator/src/main/resources/common/message`.
 
 use std::borrow::Cow;
@@ -32,43 +32,38 @@ use protocol::messages::streams_log::{
 use protocol::{DecodeError, Decoder, EncodeError, Encoder, Message};
 use thiserror::Error;
 
-/// Why the bytes of a record are not a record.
+/// An error from decoding a record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum GroupRecordError {
-    /// The record has no key.
     #[error("__consumer_offsets record has no key")]
     NoKey,
-    /// The key's bytes are not what its kind says.
+    /// The key does not match the schema of its record type.
     #[error("corrupt key in {name} record: {error}")]
     Key {
-        /// The kind of record.
+        /// The name of the key's schema.
         name: &'static str,
-        /// What is wrong.
         error: DecodeError,
     },
-    /// The value's bytes are not what its version says, or the version is unknown.
+    /// The value does not match its schema, or its version is unknown.
     #[error("corrupt value (version {version}) in {name} record: {error}")]
     Value {
-        /// The kind of record.
+        /// The name of the value's schema.
         name: &'static str,
-        /// The version of the value's layout.
         version: i16,
-        /// What is wrong.
         error: DecodeError,
     },
 }
 
 macro_rules! group_records {
     ($($(#[$doc:meta])* $kinds:pat => $variant:ident($key:ident, $value:ident) writes $key_version:literal, $value_version:expr;)*) => {
-        /// One record of `__consumer_offsets`: a key and a value, or a key and no value, which is a tombstone.
+        /// A record of `__consumer_offsets`. A value of `None` is a tombstone.
         #[derive(Debug, Clone, PartialEq)]
         pub enum GroupRecord<'a> {
             $($(#[$doc])* $variant($key<'a>, Option<$value<'a>>),)*
-            /// A kind that this version does not know. It changes nothing here.
+            /// A record type that is unknown to this version. Replay ignores it.
             Unknown {
-                /// The key's bytes.
                 key: Cow<'a, [u8]>,
-                /// The value's bytes; a tombstone has none.
+                /// `None` for a tombstone.
                 value: Option<Cow<'a, [u8]>>,
             },
         }
@@ -76,7 +71,7 @@ macro_rules! group_records {
         impl<'a> CoordinatorRecord<'a> for GroupRecord<'a> {
             type Error = GroupRecordError;
 
-            /// Kinds that are not known become [`GroupRecord::Unknown`].
+            /// Unknown record types decode to [`GroupRecord::Unknown`].
             fn decode(key: &'a [u8], value: Option<&'a [u8]>) -> Result<Self, GroupRecordError> {
                 let Some((kind, _)) = key.split_first_chunk::<2>() else {
                     return Err(GroupRecordError::NoKey);
@@ -116,33 +111,34 @@ macro_rules! group_records {
 group_records! {
     /// A committed offset.
     0 | 1 => OffsetCommit(OffsetCommitKey, OffsetCommitValue) writes 1, |value| if value.expire_timestamp >= 0 { 1 } else { 4 };
-    /// A classic group: its generation and members.
+    /// The generation and members of a classic group.
     2 => GroupMetadata(GroupMetadataKey, GroupMetadataValue) writes 2, |_| 3;
-    /// A consumer group: its epoch.
+    /// The epoch of a consumer group.
     3 => ConsumerGroupMetadata(ConsumerGroupMetadataKey, ConsumerGroupMetadataValue) writes 3, |_| 0;
-    /// The partitions of the topics a consumer group has subscribed to; since 4.1 only tombstones are written.
+    /// The partition metadata of a consumer group's subscribed topics. Since Kafka 4.1, only tombstones are
+    /// written.
     4 => ConsumerGroupPartitionMetadata(ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue) writes 4, |_| 0;
-    /// A member of a consumer group: who it is and what it has subscribed to.
+    /// The metadata and subscription of a consumer group member.
     5 => ConsumerGroupMemberMetadata(ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue) writes 5, |_| 0;
     /// The epoch of a consumer group's target assignment.
     6 => ConsumerGroupTargetAssignmentMetadata(ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue) writes 6, |_| 0;
     /// The target assignment of one member of a consumer group.
     7 => ConsumerGroupTargetAssignmentMember(ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue) writes 7, |_| 0;
-    /// What one member of a consumer group owns now.
+    /// The current assignment of a consumer group member.
     8 => ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue) writes 8, |_| 0;
     /// A member of a share group.
     10 => ShareGroupMemberMetadata(ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue) writes 10, |_| 0;
-    /// A share group: its epoch.
+    /// The epoch of a share group.
     11 => ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue) writes 11, |_| 0;
     /// The partitions of one member of a share group.
     14 => ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue) writes 14, |_| 0;
-    /// The state of a share partition. Kafka has neither this kind nor the next.
+    /// A snapshot of a share partition's state. Kafka has neither this record type nor the next.
     20000 => ShareSnapshot(ShareStateKey, ShareStateValue) writes 20000, |_| 0;
-    /// All changes to it since that snapshot.
+    /// All changes to a share partition since its snapshot.
     20001 => ShareUpdate(ShareStateKey, ShareStateValue) writes 20001, |_| 0;
-    /// The topics that a regular expression of a consumer group stands for.
+    /// The topics that a consumer group's regular expression matches.
     16 => ConsumerGroupRegularExpression(ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue) writes 16, |_| 0;
-    /// A streams group: its epoch.
+    /// The epoch of a streams group.
     17 => StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue)
         writes 17, |_| 0;
     /// A member of a streams group.
@@ -199,7 +195,7 @@ mod tests {
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
     }
 
-    /// What is read from `key` and `value`, after making sure that it is written exactly so.
+    /// Decodes a hex key and value, and asserts that they encode back to the same bytes.
     fn decoded(key: &str, value: Option<&str>) -> GroupRecord<'static> {
         let key: &'static [u8] = bytes(key).leak();
         let value: Option<&'static [u8]> = value.map(|value| &*bytes(value).leak());
@@ -209,7 +205,7 @@ mod tests {
         record
     }
 
-    // Keys and values of these tests were taken from the log of an Apache Kafka 4.1.1.
+    // The keys and values in these tests were captured from the log of Apache Kafka 4.1.1.
 
     #[test]
     fn a_committed_offset_has_kafkas_bytes() {

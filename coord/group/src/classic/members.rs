@@ -1,4 +1,4 @@
-//! The members of a classic group: who they are, who leads, what they can agree on.
+//! `ClassicGroup`: membership, leader election, protocol selection and offset commit validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,62 +11,61 @@ use super::state::ClassicGroupState;
 use crate::either::Group;
 use crate::memory;
 
-/// `protocol_type` of groups of consumers.
+/// The `protocol_type` that consumers use.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// How long a new group goes on waiting for members.
+/// The initial rebalance delay, during which a previously empty group waits for more members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct InitialDelay {
-    /// The delay that runs, in ms.
+    /// The length of the current delay.
     pub(super) delay_ms: i32,
-    /// What is left of the rebalance time-out after it, in ms.
+    /// The part of the rebalance timeout that remains after the current delay.
     pub(super) remaining_ms: i32,
 }
 
 /// A group of the classic protocol, or one that only holds offsets (a simple group).
 #[derive(Debug)]
 pub struct ClassicGroup {
-    /// The group's name.
     pub(crate) group_id: Rc<str>,
     pub(super) state: ClassicGroupState,
     pub(super) previous_state: ClassicGroupState,
-    /// When the state was entered, in ms since the epoch; `None` if an old record does not say.
+    /// When the group entered its state; `None` if it was loaded from an old record without a timestamp.
     pub(super) state_timestamp_ms: Option<WallClockMs>,
     pub(super) generation_id: i32,
-    /// Kind of protocol of the members now or the last ones; `None` for a simple group.
+    /// The protocol type of the current or most recent members; `None` for a simple group.
     pub(super) protocol_type: Option<Rc<str>>,
     pub(super) protocol_name: Option<Rc<str>>,
     pub(super) leader_id: Option<Rc<str>>,
     pub(super) members: BTreeMap<Rc<str>, ClassicMember>,
-    /// Member ids by static membership id.
+    /// Member ids by group instance id.
     pub(super) static_members: BTreeMap<Rc<str>, Rc<str>>,
-    /// Ids that were given out (KIP-394) and have not come back.
+    /// Member ids that were issued (KIP-394) but have not joined yet.
     pub(super) pending_join_members: BTreeSet<Rc<str>>,
-    /// Members that have not synchronized in this generation.
+    /// Members that have not sent SyncGroup in this generation.
     pub(super) pending_sync_members: BTreeSet<Rc<str>>,
-    /// How many members can use a protocol.
+    /// The number of members that support each protocol.
     supported_protocols: BTreeMap<Rc<str>, usize>,
     awaiting_join_count: usize,
     /// The estimated size of members and pending members.
     member_bytes: usize,
     /// The estimated size of `subscribed_topics`.
     subscription_bytes: usize,
-    /// The delay before the first generation, while it runs.
+    /// Set while the initial rebalance delay is in progress.
     pub(super) initial_delay: Option<InitialDelay>,
-    /// Whether a member has come since the delay before the first generation began or was extended.
+    /// Whether a member has joined since the initial delay started or was last extended.
     pub(super) new_member_added: bool,
-    /// Topics of all members; `None` if that is not known, or the members are no consumers.
+    /// The union of all subscriptions; `None` if it is unknown or the members are not consumers.
     subscribed_topics: Option<BTreeSet<String>>,
-    /// A static member that takes over from its former self as soon as that is recorded.
+    /// A static member that replaces the member with the same instance id once its record is replayed.
     pub(super) replacement: Option<Box<ClassicMember>>,
-    /// The consumer or streams group that this group takes the place of, until the tombstones of that one are recorded.
+    /// The consumer or streams group that this group replaces, kept until its tombstones are replayed.
     pub(crate) replaces: Option<Group>,
     /// Whether the log holds a record of the group.
     pub(crate) recorded: bool,
 }
 
 impl ClassicGroup {
-    /// A group without members.
+    /// Creates an empty group.
     pub fn new(group_id: Rc<str>) -> Self {
         ClassicGroup {
             group_id,
@@ -94,52 +93,47 @@ impl ClassicGroup {
         }
     }
 
-    /// The group's name.
     pub fn group_id(&self) -> &str {
         &self.group_id
     }
 
-    /// Where the group stands.
     pub fn state(&self) -> ClassicGroupState {
         self.state
     }
 
-    /// The group's generation.
     pub fn generation_id(&self) -> i32 {
         self.generation_id
     }
 
-    /// Kind of protocol, `None` for a simple group.
+    /// Returns `None` for a simple group.
     pub fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// The protocol that the members agreed on.
+    /// The protocol selected for the current generation.
     pub fn protocol_name(&self) -> Option<&str> {
         self.protocol_name.as_deref()
     }
 
-    /// The leader's member id.
     pub fn leader_id(&self) -> Option<&str> {
         self.leader_id.as_deref()
     }
 
-    /// The members by id.
+    /// The members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &ClassicMember> {
         self.members.values()
     }
 
-    /// A member.
     pub fn member(&self, member_id: &str) -> Option<&ClassicMember> {
         self.members.get(member_id)
     }
 
-    /// The member id behind a static membership id.
+    /// The member id that currently owns a group instance id.
     pub fn static_member_id(&self, group_instance_id: &str) -> Option<&Rc<str>> {
         self.static_members.get(group_instance_id)
     }
 
-    /// Whether the group has no members. It may have given out ids.
+    /// Whether the group has no members. It may still have pending members.
     pub fn is_empty(&self) -> bool {
         self.state == ClassicGroupState::Empty
     }
@@ -152,17 +146,17 @@ impl ClassicGroup {
             && self.pending_join_members.is_empty()
     }
 
-    /// When the group entered its state, in ms since the epoch, if that is known.
+    /// When the group entered its current state, if known.
     pub fn state_timestamp_ms(&self) -> Option<WallClockMs> {
         self.state_timestamp_ms
     }
 
-    /// Whether ids have been given out that nobody has come back with yet.
+    /// Whether any issued member id has yet to join (KIP-394).
     pub fn has_pending_members(&self) -> bool {
         !self.pending_join_members.is_empty()
     }
 
-    /// Whether the topics of all members are known.
+    /// Whether the subscriptions of all members are known.
     pub fn knows_subscribed_topics(&self) -> bool {
         self.subscribed_topics.is_some()
     }
@@ -172,27 +166,26 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
-    /// Whether a member id leads the group.
     pub(super) fn is_leader(&self, member_id: &str) -> bool {
         self.leader_id.as_deref() == Some(member_id)
     }
 
-    /// How many members wait for the answer to JoinGroup.
+    /// The number of members that are waiting for a JoinGroup response.
     pub(super) fn awaiting_join_count(&self) -> usize {
         self.awaiting_join_count
     }
 
-    /// Whether every member that is known, or was promised an id, has joined.
+    /// Whether all members, including pending ones, have joined.
     pub(super) fn has_all_members_joined(&self) -> bool {
         self.members.len() == self.awaiting_join_count && self.pending_join_members.is_empty()
     }
 
-    /// The longest rebalance time-out of a member, in ms.
+    /// The longest rebalance timeout of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 
-    /// Goes over to another state.
+    /// Changes the state. Panics if the transition is invalid.
     pub(super) fn transition_to(&mut self, state: ClassicGroupState, now: WallClockMs) {
         assert!(
             self.state.may_become(state),
@@ -206,12 +199,12 @@ impl ClassicGroup {
         self.state_timestamp_ms = Some(now);
     }
 
-    /// The estimated size of all that members have brought along.
+    /// The estimated size of the members, their subscriptions and the protocol type.
     pub(crate) fn member_bytes(&self) -> usize {
         self.member_bytes + self.subscription_bytes + self.protocol_type.as_deref().map_or(0, str::len)
     }
 
-    /// Remembers a member id that was handed out.
+    /// Tracks a member id that was issued but has not joined yet.
     pub(super) fn add_pending(&mut self, member_id: Rc<str>) {
         let bytes = memory::pending_member_bytes(&member_id);
         if self.pending_join_members.insert(member_id) {
@@ -225,13 +218,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Recomputes the topics of all members.
+    /// Recomputes the union of all subscriptions.
     pub(super) fn update_subscribed_topics(&mut self) {
         self.subscribed_topics = self.compute_subscribed_topics();
         self.subscription_bytes = memory::subscription_bytes(self.subscribed_topics.iter().flatten());
     }
 
-    /// Adds a member that joins, or one that a record tells of.
+    /// Adds a joining or replayed member.
     pub(super) fn add(&mut self, member: ClassicMember, protocol_type: &str) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.into());
@@ -249,7 +242,8 @@ impl ClassicGroup {
         assert!(former.is_none(), "a member id of group {} is used twice", self.group_id);
     }
 
-    /// Removes a member, or an id that was given out. The member's requests must not be waiting unless the caller answers them.
+    /// Removes a member or pending member. The caller must respond to any of its requests that are still
+    /// waiting.
     pub(super) fn remove(&mut self, member_id: &str) -> Option<ClassicMember> {
         self.remove_pending(member_id);
         self.pending_sync_members.remove(member_id);
@@ -264,8 +258,8 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Gives the static member `former_id` the id of `member` and all that `member` brings along; leadership stays with it. Returns the
-    /// member as it was.
+    /// Replaces the static member `old_id` with `member`, which inherits its instance id and, if it is the
+    /// leader, its leadership. Returns the old member.
     pub(super) fn replace_static_member(
         &mut self,
         former_id: &str,
@@ -285,7 +279,7 @@ impl ClassicGroup {
         former
     }
 
-    /// Changes a member through `change`, keeping the counts right.
+    /// Applies `change` to a member and keeps the counters consistent.
     pub(super) fn update(&mut self, member_id: &str, change: impl FnOnce(&mut ClassicMember)) {
         let mut member = self.members.remove(member_id).expect("the caller has looked the member up");
         self.count(&member, false);
@@ -294,12 +288,12 @@ impl ClassicGroup {
         self.members.insert(member.member_id.clone(), member);
     }
 
-    /// Forgets the static member that was to take over: that could not be recorded.
+    /// Discards the pending static member replacement after its record could not be appended.
     pub(crate) fn withdraw_replacement(&mut self) {
         self.replacement = None;
     }
 
-    /// Takes the JoinGroup that waits of a member.
+    /// Takes the member's pending JoinGroup, if any.
     pub(super) fn take_awaiting_join(&mut self, member_id: &str) -> Option<Waiting> {
         let waiting = self.members.get_mut(member_id)?.awaiting_join.take();
         self.awaiting_join_count -= usize::from(waiting.is_some());
@@ -322,7 +316,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a member that has these protocols can be in the group beside those that are.
+    /// Whether a member with these protocols is compatible with the current members.
     pub(super) fn supports_protocols(&self, protocol_type: &str, protocols: &[ClassicProtocol]) -> bool {
         if self.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -331,17 +325,17 @@ impl ClassicGroup {
             && protocols.iter().any(|protocol| self.is_candidate(&protocol.name))
     }
 
-    /// Whether every member can use the protocol.
+    /// Whether every member supports the protocol.
     fn is_candidate(&self, protocol: &str) -> bool {
         self.supported_protocols.get(protocol).copied().unwrap_or(0) == self.members.len()
     }
 
-    /// The protocol that most members like best among those that all can use; of several, the first in the order of names.
+    /// Selects the protocol that most members prefer among those that all support. Ties are broken by name.
     pub(super) fn select_protocol(&self) -> Option<Rc<str>> {
         Self::elect_protocol(self.members.values())
     }
 
-    /// The same if the replacement had taken over already.
+    /// Like `select_protocol`, but as if `replacement` had already replaced `old_id`.
     pub(super) fn select_protocol_with(
         &self,
         replacement: &ClassicMember,
@@ -370,7 +364,7 @@ impl ClassicGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Makes sure that the leader is among those who have joined. Returns whether there is such a leader.
+    /// Elects a new leader if the current one has not rejoined. Returns false if no member has rejoined.
     pub(super) fn elect_joined_leader(&mut self) -> bool {
         let leader = self.leader_id.as_ref().and_then(|leader| self.members.get(leader));
         if leader.is_some_and(|leader| leader.awaiting_join.is_some()) {
@@ -382,7 +376,7 @@ impl ClassicGroup {
         true
     }
 
-    /// That the member exists, and is the one its static membership id stands for.
+    /// Checks that the member exists and, if it is static, still owns its instance id.
     pub(super) fn validate_member(
         &self,
         member_id: &str,
@@ -398,8 +392,8 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) }
     }
 
-    /// Whether offsets may be committed by this member in this generation; -1 and no member is somebody outside, who may while there
-    /// are no members.
+    /// Checks that the member may commit offsets in this generation. A negative generation identifies a
+    /// non-member, which may commit only while the group is empty.
     pub(crate) fn validate_offset_commit(
         &self,
         member_id: &str,
@@ -419,8 +413,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether offsets may be committed with a transaction by this member in this generation. A producer may leave out who has consumed (before KIP-447
-    /// all do).
+    /// Checks that the member may commit offsets in a transaction in this generation. A producer may omit the
+    /// consumer's identity, and always does before KIP-447.
     pub(crate) fn validate_txn_offset_commit(
         &self,
         member_id: &str,
@@ -444,7 +438,8 @@ impl ClassicGroup {
         if generation_id == self.generation_id { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) }
     }
 
-    /// Whether offsets may be deleted: always without members; with them only if they are consumers, topic by topic.
+    /// Checks that offsets may be deleted: the group must be empty or consist of consumers, whose
+    /// subscriptions the caller then checks per topic.
     pub(crate) fn validate_offset_delete(&self) -> Result<(), ErrorCode> {
         if self.is_empty() || self.uses_consumer_group_protocol() {
             Ok(())
@@ -453,7 +448,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a member has subscribed to the topic; if that is not known, whether it may have.
+    /// Whether any member subscribes to the topic. Consumers with unknown subscriptions are assumed to.
     pub(crate) fn is_subscribed_to_topic(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),

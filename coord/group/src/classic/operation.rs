@@ -1,4 +1,4 @@
-//! Rebalances: how they begin and end, whatever has set them off.
+//! The rebalance state machine of a classic group, shared by request handlers and timers.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -19,11 +19,12 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::classic::operation";
 
-/// How long the JoinGroup of a member that has no id yet may wait, in ms (Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`). Such a
-/// member cannot send heartbeats; if it is gone, nobody would notice otherwise.
+/// How long the JoinGroup of a new member may wait (Kafka's `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`). Such
+/// a member cannot send heartbeats yet, so its failure would otherwise go undetected.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
-/// One thing that happens to one classic group, and what comes of it.
+/// The context for handling one request or timer of a classic group. Collects the resulting records and
+/// replies.
 pub(crate) struct ClassicOperation<'c> {
     pub(crate) group: &'c mut ClassicGroup,
     pub(crate) timers: &'c mut Timers<Timer>,
@@ -33,7 +34,8 @@ pub(crate) struct ClassicOperation<'c> {
 }
 
 impl ClassicOperation<'_> {
-    /// Begins a rebalance if the state allows one; if one runs, ends it when all have joined.
+    /// Starts a rebalance if the state allows it. Otherwise completes the current join phase if all members
+    /// have joined.
     pub(super) fn prepare_rebalance_or_complete_join(&mut self, reason: &str) {
         if self.group.state.may_become(ClassicGroupState::PreparingRebalance) {
             self.prepare_rebalance(reason);
@@ -42,7 +44,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Asks all members to rejoin.
+    /// Starts a rebalance, which requires all members to rejoin.
     pub(crate) fn prepare_rebalance(&mut self, reason: &str) {
         if self.group.state == ClassicGroupState::CompletingRebalance {
             self.fail_waiting_syncs(ErrorCode::REBALANCE_IN_PROGRESS);
@@ -69,7 +71,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Ends the join phase of a rebalance that is not a group's first if nobody is missing.
+    /// Completes the join phase if all members have joined, except during the initial rebalance.
     pub(super) fn complete_join_if_all_joined(&mut self) {
         if self.group.state == ClassicGroupState::PreparingRebalance
             && self.group.previous_state != ClassicGroupState::Empty
@@ -79,7 +81,8 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// The delay before a group's first generation is over: it is extended if members came in the meantime and there is time.
+    /// Extends the initial delay if new members have joined and time remains. Otherwise completes the join
+    /// phase.
     pub(super) fn initial_delay_over(&mut self, delay: InitialDelay) {
         if !self.group.new_member_added || delay.remaining_ms == 0 {
             return self.complete_join();
@@ -91,7 +94,8 @@ impl ClassicOperation<'_> {
         self.schedule_join(delay_ms);
     }
 
-    /// Ends the join phase: drops dynamic members that have not rejoined, and begins the next generation with the others.
+    /// Completes the join phase: removes dynamic members that have not rejoined, and starts the next
+    /// generation.
     pub(super) fn complete_join(&mut self) {
         self.group.initial_delay = None;
         self.group.new_member_added = false;
@@ -107,7 +111,8 @@ impl ClassicOperation<'_> {
             self.cancel_session(&member_id);
         }
         if !self.group.elect_joined_leader() && !self.group.members.is_empty() {
-            // Only static members, all of them silent: wait until their sessions end, or one comes back.
+            // Only static members remain, and none has rejoined. Wait until one does or their sessions
+            // expire.
             self.schedule_join(self.group.rebalance_timeout_ms());
             return;
         }
@@ -127,7 +132,7 @@ impl ClassicOperation<'_> {
             self.output.records.push(record);
             return;
         }
-        assert!(group.protocol_name.is_some(), "members of {} have nothing in common", group.group_id);
+        assert!(group.protocol_name.is_some(), "members of {} have no common protocol", group.group_id);
         group.transition_to(ClassicGroupState::CompletingRebalance, self.now.wall);
         info!(target: LOGGER,
             group = %group.group_id,
@@ -140,7 +145,7 @@ impl ClassicOperation<'_> {
                 let reply = self.current_generation(&member_id, waiting.api_version);
                 self.reply_join(waiting, reply);
             }
-            let member = self.group.members.get_mut(&member_id).expect("nobody leaves meanwhile");
+            let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
             member.is_new = false;
             self.restart_session(&member_id);
             self.group.pending_sync_members.insert(member_id);
@@ -149,7 +154,8 @@ impl ClassicOperation<'_> {
         self.timers.schedule(Timer::ClassicSync(self.group.group_id.clone()), deadline_ms);
     }
 
-    /// What a member is told of the current generation; the leader is told of all members.
+    /// Builds a member's JoinGroup response for the current generation. Only the leader receives the member
+    /// list.
     pub(super) fn current_generation(&self, member_id: &str, api_version: i16) -> JoinGroupResponse<'static> {
         let group = &*self.group;
         let members = if group.is_leader(member_id) { self.generation_members() } else { Vec::new() };
@@ -177,11 +183,11 @@ impl ClassicOperation<'_> {
             .collect()
     }
 
-    /// Answers every SyncGroup that waits with an error; assignments of the generation that has not begun are dropped.
+    /// Fails all pending SyncGroup requests and clears all assignments.
     pub(crate) fn fail_waiting_syncs(&mut self, code: ErrorCode) {
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
             self.group.update(&member_id, |member| member.assignment = Bytes::new());
-            let member = self.group.members.get_mut(&member_id).expect("nobody leaves meanwhile");
+            let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
             if let Some(waiting) = member.awaiting_sync.take() {
                 let reply = SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() };
                 self.output.replies.push((waiting.token, GroupReply::SyncGroup(reply)));
@@ -190,14 +196,14 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Answers every JoinGroup that waits with an error.
+    /// Fails all pending JoinGroup requests.
     pub(crate) fn fail_waiting_joins(&mut self, code: ErrorCode) {
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
             self.fail_waiting_join(&member_id, &member_id, code);
         }
     }
 
-    /// Answers a member's JoinGroup, if it waits, with an error; `told_id` is the member id in the answer.
+    /// Fails the member's pending JoinGroup, if any.
     pub(super) fn fail_waiting_join(&mut self, member_id: &str, told_id: &str, code: ErrorCode) {
         if let Some(waiting) = self.group.take_awaiting_join(member_id) {
             let reply = join_error(waiting.api_version, told_id, code);
@@ -205,7 +211,8 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Puts a JoinGroup among those that wait. One of the same member that waits already is answered: its sender has given it up.
+    /// Parks a JoinGroup until the join phase completes. Fails any earlier one from the same member, which
+    /// the client has abandoned.
     pub(super) fn await_join(&mut self, member_id: &str, waiting: Waiting) {
         self.fail_waiting_join(member_id, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
         self.group.update(member_id, |member| member.awaiting_join = Some(waiting));
@@ -215,7 +222,7 @@ impl ClassicOperation<'_> {
         self.output.replies.push((waiting.token, GroupReply::JoinGroup(reply)));
     }
 
-    /// Answers what waits of a member that leaves, removes it, and goes on without it.
+    /// Removes a member like `drop_member`, then starts or advances the rebalance.
     pub(super) fn remove_member(&mut self, member_id: &str, reason: &str) {
         self.drop_member(member_id);
         match self.group.state {
@@ -229,7 +236,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Answers what waits of a member that leaves, and removes it.
+    /// Removes a member, fails its pending requests and cancels its session timer.
     pub(super) fn drop_member(&mut self, member_id: &str) {
         self.fail_waiting_join(member_id, "", ErrorCode::UNKNOWN_MEMBER_ID);
         let removed = self.group.remove(member_id);
@@ -246,7 +253,7 @@ impl ClassicOperation<'_> {
         self.timers.schedule(Timer::ClassicJoin(self.group.group_id.clone()), deadline_ms);
     }
 
-    /// Counts a member's session time-out from now.
+    /// Restarts a member's session timer.
     pub(crate) fn restart_session(&mut self, member_id: &str) {
         if let Some(member) = self.group.members.get(member_id) {
             let timeout_ms = i64::from(member.session_timeout_ms);
@@ -255,12 +262,12 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Gives a member that has no id yet its time.
+    /// Starts a new member's session timer with the new member join timeout.
     pub(super) fn start_session_of_new_member(&mut self, member_id: Rc<str>) {
         self.schedule_session(member_id, NEW_MEMBER_JOIN_TIMEOUT_MS);
     }
 
-    /// Lets a session end after this time if nothing is heard.
+    /// Schedules the session to expire after `timeout_ms`.
     pub(super) fn schedule_session(&mut self, member_id: Rc<str>, timeout_ms: i64) {
         let timer = Timer::ClassicSession(self.group.group_id.clone(), member_id);
         self.timers.schedule(timer, self.now.monotonic + timeout_ms);
@@ -281,7 +288,7 @@ impl ClassicOperation<'_> {
     }
 }
 
-/// An answer to JoinGroup that says what is wrong.
+/// Builds a JoinGroup error response.
 pub(crate) fn join_error(api_version: i16, member_id: &str, code: ErrorCode) -> JoinGroupResponse<'static> {
     JoinGroupResponse {
         error_code: code.code(),
@@ -291,7 +298,7 @@ pub(crate) fn join_error(api_version: i16, member_id: &str, code: ErrorCode) -> 
     }
 }
 
-/// No protocol, in a version of JoinGroup: before version 7 the name cannot be null.
+/// The protocol name to return when none is selected. The field is nullable only from JoinGroup version 7 on.
 fn no_protocol(api_version: i16) -> Option<Cow<'static, str>> {
     (api_version < 7).then_some(Cow::Borrowed(""))
 }

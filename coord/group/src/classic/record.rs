@@ -1,4 +1,4 @@
-//! Between a classic group and its record, and what replaying a record does.
+//! Builds and replays the GroupMetadata record of a classic group.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -13,14 +13,13 @@ use super::members::ClassicGroup;
 use super::state::ClassicGroupState;
 use crate::record::GroupRecord;
 
-/// The record that removes a group.
 pub(crate) fn group_metadata_tombstone(group_id: &str) -> GroupRecord<'static> {
     GroupRecord::GroupMetadata(GroupMetadataKey { group: owned(group_id) }, None)
 }
 
 impl ClassicGroup {
-    /// The record of the group's current generation with these assignments. `substitute` is written in the place of the member of the
-    /// same static membership id.
+    /// Builds the record of the current generation with the given assignments. `substitute` is written
+    /// instead of the member with the same instance id.
     pub(super) fn metadata_record<'g>(
         &'g self,
         timestamp_ms: WallClockMs,
@@ -64,10 +63,11 @@ impl ClassicGroup {
         GroupRecord::GroupMetadata(GroupMetadataKey { group: owned(&self.group_id) }, Some(value))
     }
 
-    /// Applies a record. What no record holds stays as it is for the members that stay: requests that wait, protocols that were not chosen.
-    /// Returns the ids of members that are gone, and of those that are new.
+    /// Applies a record, and returns the ids of removed and added members. Remaining members keep the state
+    /// that is not persisted: pending requests and unselected protocols.
     ///
-    /// While the group prepares a rebalance it keeps what it has: the record tells of the generation that this rebalance ends.
+    /// In PreparingRebalance the members are left unchanged, because the record describes the generation that
+    /// the rebalance ends.
     pub(crate) fn replay(&mut self, value: &GroupMetadataValue<'_>) -> ReplayedMembers {
         self.recorded = true;
         self.replacement.take_if(|replacement| {
@@ -94,7 +94,7 @@ impl ClassicGroup {
             changed.left.push(member_id);
         }
         self.generation_id = value.generation;
-        // Members without a protocol, which no broker should have written, share one without a name.
+        // No broker should write members without a protocol. If one has, use an empty protocol name.
         let protocol = value.protocol.as_deref().or((!value.members.is_empty()).then_some(""));
         self.protocol_name = protocol.map(Into::into);
         for member in &value.members {
@@ -117,7 +117,8 @@ impl ClassicGroup {
         changed
     }
 
-    /// Brings a member to what the record says. It keeps the protocols that were not chosen, unless the record is of an earlier life.
+    /// Updates an existing member from its record. It keeps its unselected protocols, unless the recorded
+    /// subscription differs from its own.
     fn replay_member(&mut self, record: &MemberMetadata<'_>) {
         let protocol = self.protocol_name.clone().unwrap_or_else(|| "".into());
         self.update(&record.member_id, |member| {
@@ -137,7 +138,7 @@ impl ClassicGroup {
     }
 
     fn loaded_member(&self, member: &MemberMetadata<'_>) -> ClassicMember {
-        // An old broker may have written one static membership id twice; the first counts.
+        // An old broker may have written the same instance id twice. The first occurrence wins.
         let group_instance_id: Option<Rc<str>> = member.group_instance_id.as_deref().map(Into::into);
         let group_instance_id =
             group_instance_id.filter(|instance| !self.static_members.contains_key(instance));
@@ -164,17 +165,17 @@ impl ClassicGroup {
     }
 }
 
-/// A member's rebalance time-out, in ms; the oldest records have none.
+/// A member's rebalance timeout. The oldest record version has none, so the session timeout applies.
 fn rebalance_timeout_ms(member: &MemberMetadata<'_>) -> i32 {
     if member.rebalance_timeout == -1 { member.session_timeout } else { member.rebalance_timeout }
 }
 
-/// Whose sessions end and begin because of a record.
+/// The membership changes caused by a replayed record, used to cancel and start session timers.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayedMembers {
-    /// Members that the record does not name.
+    /// Members that are absent from the record.
     pub(crate) left: Vec<Rc<str>>,
-    /// Members that were not known before.
+    /// Members that the record has added.
     pub(crate) joined: Vec<Rc<str>>,
 }
 

@@ -1,17 +1,16 @@
-//! The states of a classic group, and which may follow which.
+//! The states of a classic group and the valid transitions between them.
 
-/// Where a classic group stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClassicGroupState {
     /// No members; offsets may remain.
     Empty,
-    /// Members are asked to rejoin.
+    /// Waiting for members to rejoin.
     PreparingRebalance,
-    /// The members of the next generation are known, their leader's assignment is not.
+    /// The next generation's members have joined and are waiting for the leader's assignment.
     CompletingRebalance,
     /// Every member has its assignment.
     Stable,
-    /// Removed. Groups are never kept in this state; it is what DescribeGroups says of a group that does not exist.
+    /// Reported by DescribeGroups for a group that does not exist. No stored group is ever in this state.
     Dead,
 }
 
@@ -27,7 +26,6 @@ impl ClassicGroupState {
         }
     }
 
-    /// Whether a group in this state may go over to `next`.
     pub fn may_become(self, next: ClassicGroupState) -> bool {
         use ClassicGroupState::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
         match next {

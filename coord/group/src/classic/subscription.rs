@@ -1,7 +1,7 @@
-//! Which topics the members of a group of consumers have subscribed to.
+//! Extracts the subscribed topics from the protocol metadata of consumers.
 //!
-//! The metadata of consumers has a layout (`ConsumerProtocolSubscription`) of which every version begins like version 0: the version, then
-//! the names of the topics. No more than that is read, so that later versions do no harm.
+//! Every version of `ConsumerProtocolSubscription` starts with the fields of version 0, which include the
+//! topic names. Only that prefix is decoded, for forward compatibility.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use protocol::{Decoder, Message};
 
 use super::members::ClassicGroup;
 
-/// The topics of a consumer's metadata; `None` if it is not what consumers send.
+/// Returns the topics in a consumer's metadata, or `None` if it is not a valid subscription.
 pub fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
     let mut decoder = Decoder::new(metadata);
     let version = decoder.int16().ok()?;
@@ -22,7 +22,8 @@ pub fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
 }
 
 impl ClassicGroup {
-    /// The topics of all members: empty without members, `None` if the members are no consumers or one of them cannot be understood.
+    /// The union of all subscriptions; `None` if the members are not consumers or any subscription is
+    /// malformed.
     pub(super) fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_group_protocol() {
             return None;

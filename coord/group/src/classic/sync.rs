@@ -1,4 +1,4 @@
-//! SyncGroup.
+//! The SyncGroup handler, which stores and distributes the leader's assignment.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use crate::timers::Timer;
 const LOGGER: &str = "coord::group::classic::sync";
 
 impl GroupCoordinator {
-    /// SyncGroup, versions 0-5.
+    /// Handles SyncGroup, versions 0-5.
     pub fn sync_group(&mut self, context: &RequestContext<'_>, request: &SyncGroupRequest<'_>) -> Output {
         self.begin_request(context);
         let waiting = Waiting { token: context.token, api_version: context.api_version };
@@ -54,7 +54,7 @@ impl ClassicOperation<'_> {
             ClassicGroupState::CompletingRebalance => {
                 let member = self.group.members.get_mut(member_id).expect("validated");
                 if let Some(former) = member.awaiting_sync.replace(waiting) {
-                    // The sender has given up on its first request.
+                    // The client has abandoned its earlier request.
                     self.fail_sync(former, ErrorCode::REBALANCE_IN_PROGRESS);
                 }
                 self.has_synced(member_id);
@@ -87,7 +87,8 @@ impl ClassicOperation<'_> {
         Ok(())
     }
 
-    /// The leader has assigned: once that is recorded the group is stable, and all who wait are told.
+    /// Emits the record of the leader's assignment and responds to all pending SyncGroup requests. The group
+    /// becomes stable when the record is replayed.
     fn record_assignment(&mut self, request: &SyncGroupRequest<'_>) {
         let given = request.assignments.iter();
         let assignments: HashMap<&str, &[u8]> =
@@ -109,7 +110,7 @@ impl ClassicOperation<'_> {
             group.metadata_record(self.now.wall, None, |member| assignment_of(&member.member_id).into());
         self.output.records.push(record);
         for member_id in self.group.members.keys().cloned().collect::<Vec<_>>() {
-            let member = self.group.members.get_mut(&member_id).expect("nobody leaves meanwhile");
+            let member = self.group.members.get_mut(&member_id).expect("no member is removed in this loop");
             if let Some(waiting) = member.awaiting_sync.take() {
                 self.tell_assignment(waiting, &assignment_of(&member_id));
                 self.restart_session(&member_id);

@@ -1,5 +1,6 @@
-//! Members of a consumer group that use the classic protocol (KIP-848, online migration): their JoinGroup is a heartbeat that acknowledges
-//! revocations by listing what the member owns, SyncGroup hands out the assignment, Heartbeat tells them to join again.
+//! Classic protocol members of a consumer group (KIP-848 online migration). JoinGroup acts as a heartbeat
+//! that acknowledges revocations by listing the owned partitions, SyncGroup returns the assignment, and
+//! Heartbeat signals when to rejoin.
 
 use std::rc::Rc;
 
@@ -16,17 +17,17 @@ use super::refusal::Refusal;
 use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
-/// First version of JoinGroup whose clients join again with the id they are given (KIP-394).
+/// The first JoinGroup version in which new members must rejoin with their issued id (KIP-394).
 const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 
-/// Whether a JoinGroup is only told its member id.
+/// Whether the request must fail with MEMBER_ID_REQUIRED.
 pub(super) fn needs_member_id(api_version: i16, request: &JoinGroupRequest<'_>) -> bool {
     api_version >= MEMBER_ID_REQUIRED_FROM
         && request.member_id.is_empty()
         && request.group_instance_id.is_none()
 }
 
-/// Refuses a member that has no place in the group.
+/// Rejects the member if the group is full or its protocols are incompatible.
 pub(super) fn check_join(
     draft: &Draft<'_>,
     member_id: &str,
@@ -42,21 +43,21 @@ pub(super) fn check_join(
     Ok(())
 }
 
-/// What a JoinGroup leads to.
+/// The result of an accepted JoinGroup.
 pub(super) struct Joined {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
     /// The group's size, if the member is new or has changed.
     pub size: Option<GroupSize>,
-    /// The member's epoch, which it is told as the generation.
+    /// Returned to the client as the generation id.
     pub member_epoch: i32,
-    /// The first of the member's protocols, which it is told as the group's.
+    /// The member's preferred protocol, which is returned as the group's protocol.
     pub protocol_name: String,
-    /// Set if the group becomes a classic one, and then whether it has to rebalance.
+    /// `Some` if the group is downgraded to a classic group; the value is whether it must then rebalance.
     pub downgraded: Option<bool>,
 }
 
-/// Decides on the JoinGroup of the member `member_id` (the request's, or a new one if the request has none).
+/// Processes a JoinGroup. `member_id` is the request's, or a generated one if the request has none.
 pub(super) fn join(
     mut draft: Draft<'_>,
     member_id: &str,
@@ -151,7 +152,7 @@ fn classic_metadata(request: &JoinGroupRequest<'_>) -> ClassicMember {
 }
 
 impl ConsumerGroup {
-    /// Whether one of the protocols is known to all members that use the classic protocol.
+    /// Whether all classic members support at least one common protocol among `names`.
     fn supports_one_of<'a>(&self, mut names: impl Iterator<Item = &'a str>) -> bool {
         names.any(|name| {
             let mut classic = self.members.values().filter_map(|member| member.classic.as_ref());
@@ -159,7 +160,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// The member of this id and instance id, whoever asks for it.
+    /// Looks up a member, and checks that it owns `instance_id` and uses the classic protocol.
     fn classic_member(
         &self,
         group_id: &str,
@@ -186,7 +187,8 @@ impl ConsumerGroup {
         Ok((member, member.classic.as_deref().ok_or_else(unknown)?))
     }
 
-    /// The id of a member that a LeaveGroup names, by its id or, for administrators, by its instance id alone.
+    /// Resolves the id of a leaving member. Administrators may identify a static member by its instance id
+    /// alone.
     pub(super) fn leaving_member(
         &self,
         group_id: &str,
@@ -208,7 +210,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the member waits for a partition that another has not given up yet.
+    /// Whether another member still owns a partition of this member's target assignment.
     fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
         let missing = self.target(member_id).difference(&member.current.assigned);
         missing.iter().any(|partition| self.owner(partition).is_some_and(|owner| owner.as_ref() != member_id))
@@ -226,8 +228,8 @@ fn check_generation(member_id: &str, member: &Member, generation_id: i32) -> Res
     Err(Refusal::new(ErrorCode::ILLEGAL_GENERATION, message))
 }
 
-/// What became of a SyncGroup: the member's assignment and its session time-out, in ms; or, with REBALANCE_IN_PROGRESS, that it has to
-/// join again within its rebalance time-out.
+/// Processes a SyncGroup, and returns the member's encoded assignment and its session timeout in ms.
+/// REBALANCE_IN_PROGRESS means that the member must rejoin within its rebalance timeout.
 pub(super) fn sync(
     group: &ConsumerGroup,
     topics: &TopicsView,
@@ -271,7 +273,7 @@ pub(super) fn sync(
     Ok((assignment, classic.session_timeout_ms))
 }
 
-/// What became of a Heartbeat: whether the member has to join again, and its session time-out, in ms.
+/// Processes a Heartbeat, and returns whether the member must rejoin, and its session timeout in ms.
 pub(super) fn heartbeat(
     group: &ConsumerGroup,
     request: &HeartbeatRequest<'_>,

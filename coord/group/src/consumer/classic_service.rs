@@ -1,4 +1,4 @@
-//! Where the coordinator hands over requests of the classic protocol that are for a consumer group.
+//! Handlers for classic protocol requests that are addressed to a consumer group.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use crate::either::Group;
 use crate::timers::Timer;
 
 impl GroupCoordinator {
-    /// JoinGroup to a consumer group that has members.
+    /// Handles JoinGroup for a non-empty consumer group.
     pub(crate) fn join_consumer_group(
         &mut self,
         context: &RequestContext<'_>,
@@ -91,7 +91,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// SyncGroup to a consumer group that has members.
+    /// Handles SyncGroup for a non-empty consumer group.
     pub(crate) fn sync_consumer_group(
         &mut self,
         context: &RequestContext<'_>,
@@ -124,7 +124,7 @@ impl GroupCoordinator {
         Output::reply(context.token, GroupReply::SyncGroup(reply))
     }
 
-    /// Gives a member that was told to join again its rebalance time-out, unless it runs already.
+    /// Starts the rebalance timeout of a member that must rejoin, unless it is already running.
     fn expect_join(&mut self, group_id: Rc<str>, member_id: Rc<str>) {
         let Some(Group::Consumer(group)) = self.groups.get(&group_id) else { return };
         let Some(rebalance_timeout_ms) =
@@ -138,7 +138,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Heartbeat to a consumer group.
+    /// Handles a classic Heartbeat for a consumer group.
     pub(crate) fn heartbeat_to_consumer_group(
         &mut self,
         context: &RequestContext<'_>,
@@ -163,7 +163,7 @@ impl GroupCoordinator {
         Output::reply(context.token, GroupReply::Heartbeat(reply))
     }
 
-    /// LeaveGroup to a consumer group.
+    /// Handles LeaveGroup for a consumer group.
     pub(crate) fn leave_consumer_group(
         &mut self,
         context: &RequestContext<'_>,
@@ -200,7 +200,7 @@ impl GroupCoordinator {
         output
     }
 
-    /// A member of a consumer group has committed offsets, which keeps the session of one that uses the classic protocol alive.
+    /// Restarts the session timer of a classic member after it commits offsets.
     pub(crate) fn consumer_group_commits(&mut self, group_id: &str, member_id: &str) {
         let Ok(group) = self.consumer_group(group_id) else { return };
         let classic = group.members.get(member_id).and_then(|member| member.classic.as_ref());

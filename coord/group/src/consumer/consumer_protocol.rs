@@ -1,5 +1,6 @@
-//! The embedded protocol of classic consumers: what they tell of their subscriptions and are told of their assignments
-//! (`ConsumerProtocol`). A 16-bit version stands in front; later versions only add to the end, so what follows is not read.
+//! The embedded `ConsumerProtocol`, which encodes the subscriptions and assignments of classic consumers.
+//! Each message starts with a 16-bit version. Later versions only append fields, so trailing bytes are
+//! ignored.
 
 use protocol::messages::consumer_protocol::{
     AssignedTopicPartition, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
@@ -10,10 +11,10 @@ use storage::types::{PartitionId, TopicIdPartition};
 use super::partitions::Partitions;
 use super::topics::TopicsView;
 
-/// `protocol_type` of groups of consumers.
+/// The `protocol_type` that consumers use.
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
 
-/// The version in front, and the message after it in the latest version that is known here.
+/// Returns the version prefix, and the message decoded with the nearest supported version.
 fn decode<'a, M: Message<'a>>(bytes: &'a [u8]) -> Result<(i16, M), DecodeError> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.int16()?;
@@ -21,18 +22,19 @@ fn decode<'a, M: Message<'a>>(bytes: &'a [u8]) -> Result<(i16, M), DecodeError> 
     Ok((version, message))
 }
 
-/// A member's subscription and the version in which it speaks.
+/// Returns the version and the subscription.
 pub(super) fn subscription(bytes: &[u8]) -> Result<(i16, ConsumerProtocolSubscription<'_>), DecodeError> {
     decode(bytes)
 }
 
-/// The partitions that a subscription says the member owns; those of topics that do not exist are left out.
+/// The owned partitions that a subscription lists, excluding those of unknown topics.
 pub(super) fn owned(subscription: &ConsumerProtocolSubscription<'_>, topics: &TopicsView) -> Partitions {
     let owned = subscription.owned_partitions.iter();
     by_name(owned.map(|topic| (topic.topic.as_ref(), topic.partitions.as_slice())), topics)
 }
 
-/// An assignment: its partitions, without those of topics that do not exist, and whether an assignor has added data of its own.
+/// Returns the assigned partitions, excluding those of unknown topics, and whether the assignment has user
+/// data.
 pub(super) fn assignment(bytes: &[u8], topics: &TopicsView) -> Result<(Partitions, bool), DecodeError> {
     if bytes.is_empty() {
         return Ok((Partitions::default(), false));
@@ -52,7 +54,7 @@ fn by_name<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>, topics: &Topi
     existing.flat_map(of_topic).collect()
 }
 
-/// The assignment of these partitions in this version (the latest that is known, if it is later).
+/// Encodes an assignment with the supported version nearest to `version`.
 pub(super) fn encode_assignment(version: i16, partitions: &Partitions, topics: &TopicsView) -> Vec<u8> {
     let known = ConsumerProtocolAssignment::<'static>::VERSIONS;
     let version = version.clamp(*known.start(), *known.end());

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe.
+//! Builds ConsumerGroupDescribe responses.
 
 use protocol::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
@@ -16,7 +16,7 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 impl ConsumerGroup {
-    /// The group as ConsumerGroupDescribe shows it. Partitions of topics that are gone are left out: they have no name.
+    /// Describes the group. Partitions of deleted topics are omitted, because their topic names are unknown.
     pub(super) fn describe(&self, env: &Environment<'_>, group_id: &str) -> DescribedGroup<'static> {
         DescribedGroup {
             group_id: group_id.to_owned().into(),

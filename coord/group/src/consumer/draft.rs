@@ -1,8 +1,9 @@
-//! A consumer group while a decision about it is made.
+//! The working copy of a consumer group during a decision.
 //!
-//! A decision is a row of steps, each of which looks at what the steps before have done: a member joins, so the epoch grows, so the target
-//! is computed, so the member moves. Each step makes records; they are replayed into a copy of the group at once, by the code that will
-//! replay them into the group when they have been appended. A decision without records copies nothing.
+//! A decision is a sequence of dependent steps: a member joins, the group epoch is bumped, the target
+//! assignment is computed, and the member is reconciled. The records of each step are immediately replayed
+//! into a copy of the group, by the same code that replays them into the real group after the append. A
+//! decision without records makes no copy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,26 +26,25 @@ use super::refusal::Refusal;
 use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
-/// Regular expressions of a group are not all resolved again before this time has passed, in ms.
+/// The minimum interval between refreshes of a group's regular expressions that new topics trigger.
 const REGEX_REFRESH_MIN_INTERVAL_MS: i64 = 10_000;
 
-/// What decisions depend on besides the group.
+/// The inputs of a decision other than the group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Environment<'a> {
-    /// The configs.
     pub config: &'a GroupConfig,
     /// The cluster's topics.
     pub topics: &'a TopicsView,
-    /// The version of the first image that has the topics created last.
+    /// The version of the latest image that added topics.
     pub version_with_new_topics: i64,
-    /// What is written into records.
+    /// The timestamp for new records.
     pub now: WallClockMs,
-    /// What the client may do whose request is decided on; none if it may do everything.
+    /// The requesting client's permissions; `None` if it is unrestricted.
     pub rights: Option<Rights<'a>>,
 }
 
 impl Environment<'_> {
-    /// Whether the client may know of the topic.
+    /// Whether the client is authorized to describe the topic.
     fn shows(&self, topic: &str) -> bool {
         self.rights.is_none_or(|rights| rights.include(Operation::Describe, ResourceType::Topic, topic))
     }
@@ -54,13 +54,13 @@ impl Environment<'_> {
         self.config.group_consumer_assignors.iter().filter_map(|name| Assignor::by_name(name))
     }
 
-    /// The assignor of groups whose members have no wish.
+    /// The assignor to use if no member has a preference.
     pub fn default_assignor(&self) -> Assignor {
         self.assignors().next().unwrap_or(Assignor::Uniform)
     }
 }
 
-/// How large a decision leaves a group.
+/// The size of a group after a decision.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GroupSize {
     pub members: usize,
@@ -81,7 +81,7 @@ impl<'a> Draft<'a> {
         Draft { env, group_id, make: Records { group_id }, group, records: Vec::new() }
     }
 
-    /// The group as the records so far leave it.
+    /// The group with all records so far applied.
     pub fn group(&self) -> &ConsumerGroup {
         &self.group
     }
@@ -92,7 +92,8 @@ impl<'a> Draft<'a> {
         self.records.push(record);
     }
 
-    /// The group's size if the decision adds or changes a member. Other decisions are never rejected for lack of memory.
+    /// The group's size if the decision adds or changes a member. Other decisions are never rejected for lack
+    /// of memory.
     pub fn size_after_member_change(&self) -> Option<GroupSize> {
         let changes_member =
             |record: &GroupRecord<'_>| matches!(record, GroupRecord::ConsumerGroupMemberMetadata(_, Some(_)));
@@ -102,12 +103,12 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// The decision.
     pub fn into_records(self) -> Vec<GroupRecord<'static>> {
         self.records
     }
 
-    /// The member's new metadata, if they are new. Returns whether it has subscribed to other topics by name.
+    /// Records the member's metadata if it is new or has changed. Returns whether its subscribed topic names
+    /// have changed.
     pub fn update_member(&mut self, member_id: &str, before: &Member, after: &Member) -> bool {
         if before.has_same_metadata(after) && self.group.members.contains_key(member_id) {
             return false;
@@ -116,7 +117,7 @@ impl<'a> Draft<'a> {
         before.subscribed_topic_names != after.subscribed_topic_names
     }
 
-    /// Puts `member`, under the id `new_id`, in the place of the static member `old_id`.
+    /// Replaces the static member `old_id` with `member`, under the id `new_id`.
     pub fn replace_member(&mut self, old_id: &str, new_id: &str, member: &Member) {
         let target = self.group.target(old_id);
         for record in self.make.no_member(old_id) {
@@ -127,7 +128,7 @@ impl<'a> Draft<'a> {
         self.push(self.make.current(new_id, &member.current));
     }
 
-    /// Removes members, and the regular expressions that only they had; the epoch grows.
+    /// Removes members and the regular expressions that only they used, and bumps the group epoch.
     pub fn remove_members(&mut self, member_ids: &[Rc<str>]) {
         for member_id in member_ids {
             for record in self.make.no_member(member_id) {
@@ -137,12 +138,13 @@ impl<'a> Draft<'a> {
         self.drop_unused_regexes();
         self.push(self.make.epoch(self.group.group_epoch + 1, self.metadata_hash()));
         if self.group.is_empty() {
-            // No heartbeat will come to do this.
+            // An empty group receives no heartbeat that would update the assignment epoch.
             self.update_targets();
         }
     }
 
-    /// A static member leaves for a while: it keeps its partitions, which whoever comes back with its instance id takes over.
+    /// Marks a static member as temporarily departed. It keeps its partitions for the next member with its
+    /// instance id.
     pub fn leave_for_a_while(&mut self, member_id: &str) {
         let Some(member) = self.group.members.get(member_id) else { return };
         let current = CurrentAssignment {
@@ -168,8 +170,11 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Resolves regular expressions: a new one at once, all of them when it is time. Topics that the client whose request this is may not describe are
-    /// left out, for all members, as Kafka does it (`TopicRegexResolver`). To be called after the member's metadata have been updated. Returns whether the topics that members want have (or may have) changed.
+    /// Resolves new regular expressions, or all of them if a refresh is due. Returns whether the subscribed
+    /// topics may have changed. Must be called after `update_member`.
+    ///
+    /// As in Kafka's `TopicRegexResolver`, topics that the requesting client may not describe are excluded
+    /// for all members.
     pub fn update_regexes(&mut self, before: &Member, after: &Member) -> Result<bool, Refusal> {
         let mut changed = before.subscribed_topic_regex != after.subscribed_topic_regex;
         if changed {
@@ -177,10 +182,11 @@ impl<'a> Draft<'a> {
         }
         let is_unresolved = |regex: &Rc<str>| !self.group.resolved.contains_key(regex);
         let subscribed = self.group.subscribed_regexes();
-        // A new one is looked at alone, so the others may be behind: the oldest look counts.
+        // A new expression is resolved without refreshing the others, so the oldest resolution decides.
         let oldest_ms = self.group.resolved.values().map(|resolved| resolved.timestamp_ms).min();
         let oldest_version = self.group.resolved.values().map(|resolved| resolved.version).min();
-        // Of a look that is still to come nobody knows how long ago it was: the clock was set back since.
+        // A timestamp in the future means that the clock was set back. The age is then unknown, so force a
+        // refresh.
         let age_ms = oldest_ms.map_or(0, |oldest_ms| match self.env.now.0.saturating_sub(oldest_ms) {
             age_ms @ 0.. => age_ms,
             _ => i64::MAX,
@@ -195,7 +201,8 @@ impl<'a> Draft<'a> {
             let pattern = match NamePattern::compile(&regex) {
                 Ok(pattern) => pattern,
                 Err(reason) if own => return Err(invalid_regex(&regex, &reason)),
-                // It was valid when it came, so this takes another version's idea of patterns; it stands for nothing then.
+                // The pattern was valid when it was stored, so another broker version must have accepted it.
+                // Skip it.
                 Err(_) => continue,
             };
             let mut topics = pattern.resolve(self.env.topics.iter().map(|(name, _)| name.as_ref()));
@@ -216,7 +223,7 @@ impl<'a> Draft<'a> {
         self.env.topics.metadata_hash(self.group.subscribed_topics())
     }
 
-    /// Lets the epoch grow if subscriptions have changed, or else if their topics have.
+    /// Bumps the group epoch if the subscriptions or the metadata of the subscribed topics have changed.
     pub fn update_epoch(&mut self, subscriptions_changed: bool) {
         let metadata_hash = self.metadata_hash();
         if subscriptions_changed || metadata_hash != self.group.metadata_hash {
@@ -227,7 +234,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Computes new targets if the epoch has grown since the last time.
+    /// Computes a new target assignment if the group epoch is ahead of the assignment epoch.
     pub fn update_targets(&mut self) {
         if self.group.group_epoch <= self.group.assignment_epoch {
             return;
@@ -242,13 +249,13 @@ impl<'a> Draft<'a> {
 
     fn compute_targets(&self) -> Vec<(Rc<str>, Partitions)> {
         let group = &*self.group;
-        // Most members have the same subscription; each different one is looked up once.
+        // Most members share a subscription, so each distinct one is resolved only once.
         let mut subscriptions: AHashMap<_, Vec<_>> = AHashMap::new();
         for member in group.members.values() {
             let key = (&*member.subscribed_topic_names, member.subscribed_topic_regex.as_deref());
             subscriptions.entry(key).or_insert_with(|| self.topic_ids(member));
         }
-        #[expect(clippy::disallowed_methods, reason = "the map that they go to is ordered")]
+        #[expect(clippy::disallowed_methods, reason = "collected into an ordered map")]
         let mut topics: BTreeMap<_, _> = subscriptions.values().flatten().copied().collect();
         topics.retain(|_, partition_count| *partition_count > 0);
         let topics: Vec<_> =
@@ -281,7 +288,7 @@ impl<'a> Draft<'a> {
         group.members.keys().cloned().zip(assigned).collect()
     }
 
-    /// Ids and partition counts of the existing topics that the member wants.
+    /// The ids and partition counts of the existing topics that the member subscribes to.
     fn topic_ids(&self, member: &Member) -> Vec<(uuid::Uuid, usize)> {
         let resolved =
             member.subscribed_topic_regex.as_ref().and_then(|regex| self.group.resolved.get(regex));
@@ -294,19 +301,19 @@ impl<'a> Draft<'a> {
             .collect()
     }
 
-    /// The assignor that most members wish for.
+    /// The assignor that most members prefer.
     pub fn preferred_assignor(&self) -> Assignor {
         preferred_assignor(self.env, &self.group)
     }
 
-    /// Moves a member towards its target. Returns what it owns then.
+    /// Advances a member towards its target assignment, and returns its new current assignment.
     pub fn reconcile(
         &mut self,
         member_id: &str,
         owned: Option<&Partitions>,
         is_joining: bool,
     ) -> Result<CurrentAssignment, Refusal> {
-        let member = self.group.members.get(member_id).expect("the draft has the member whose request it is");
+        let member = self.group.members.get(member_id).expect("the requesting member exists");
         if member.current.is_reconciled_to(self.group.assignment_epoch) {
             return Ok(member.current.clone());
         }
@@ -325,14 +332,15 @@ impl<'a> Draft<'a> {
             Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message)
         })?;
         if next != member.current {
-            // The last step: nothing looks at the group any more, so the copy may stay as it is (or need not be made at all).
+            // This is the last step, so the record need not be replayed into the draft. That may avoid
+            // copying the group.
             self.records.push(self.make.current(member_id, &next));
         }
         Ok(next)
     }
 }
 
-/// The assignor that most members wish for; among equals the one that stands first in the configs.
+/// The assignor that most members prefer. Ties are broken by the order in `group.consumer.assignors`.
 pub(super) fn preferred_assignor(env: &Environment<'_>, group: &ConsumerGroup) -> Assignor {
     let votes = |assignor: Assignor| {
         let wishes = group.members.values().filter_map(|member| member.server_assignor.as_deref());

@@ -1,4 +1,4 @@
-//! A consumer group: what its records say.
+//! The state of a consumer group, built by replaying its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -20,9 +20,9 @@ pub enum ConsumerGroupState {
     Empty,
     /// The target assignment is older than the group's epoch.
     Assigning,
-    /// Not all members are where the target assignment wants them.
+    /// Some members have not reached their target assignment.
     Reconciling,
-    /// All members own their targets.
+    /// All members have reached their target assignment.
     Stable,
 }
 
@@ -38,25 +38,26 @@ impl ConsumerGroupState {
     }
 }
 
-/// The topics that a regular expression stood for when it was last looked at.
+/// The topics that a regular expression matched when it was last resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ResolvedRegularExpression {
-    /// The names that matched.
     pub topics: Rc<BTreeSet<String>>,
-    /// The version of the metadata image in which they were looked for.
+    /// The version of the metadata image that it was resolved against.
     pub version: i64,
-    /// When they were looked for, in ms since the epoch.
+    /// The time of the resolution, in ms since the Unix epoch.
     pub timestamp_ms: i64,
 }
 
-/// A group of the consumer protocol. It changes by `ConsumerGroup::replay` only; a copy shares what is large.
+/// A group that uses the consumer protocol. Only `ConsumerGroup::replay` changes it. Clones share the large
+/// parts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsumerGroup {
-    /// Grows with each change of members, subscriptions or topics; 0 before the first.
+    /// Bumped on each change of members, subscriptions or topics; initially 0.
     pub(super) group_epoch: i32,
-    /// The hash of the subscribed topics when the epoch last grew.
+    /// The hash of the subscribed topics at the last epoch bump.
     pub(super) metadata_hash: i64,
-    /// Whether a version before 4.1 has left a ConsumerGroupPartitionMetadata record, which has to go.
+    /// Whether the log has a ConsumerGroupPartitionMetadata record from Kafka before 4.1, which needs a
+    /// tombstone.
     pub(super) has_partition_metadata_record: bool,
     /// Members by id.
     pub(super) members: BTreeMap<Rc<str>, Member>,
@@ -64,23 +65,22 @@ pub struct ConsumerGroup {
     pub(super) static_members: BTreeMap<Rc<str>, Rc<str>>,
     /// The group epoch for which the targets were computed.
     pub(super) assignment_epoch: i32,
-    /// What members are to have.
+    /// The target assignment of each member.
     pub(super) targets: BTreeMap<Rc<str>, Partitions>,
     /// The subscribed regular expressions that have been resolved.
     pub(super) resolved: BTreeMap<Rc<str>, ResolvedRegularExpression>,
-    /// Who has a partition, assigned or pending revocation.
+    /// The owner of each partition that is assigned or pending revocation.
     owners: AHashMap<TopicIdPartition, Rc<str>>,
     /// The estimated size of members, targets and resolved regular expressions.
     bytes: usize,
 }
 
 impl ConsumerGroup {
-    /// A group without members whose targets are those of this epoch.
+    /// Creates an empty group whose group epoch and assignment epoch are `epoch`.
     pub(super) fn at_epoch(epoch: i32) -> Self {
         ConsumerGroup { group_epoch: epoch, assignment_epoch: epoch, ..ConsumerGroup::default() }
     }
 
-    /// The group's state.
     pub fn state(&self) -> ConsumerGroupState {
         if self.members.is_empty() {
             ConsumerGroupState::Empty
@@ -103,7 +103,6 @@ impl ConsumerGroup {
         &self.members
     }
 
-    /// The group's epoch.
     pub fn group_epoch(&self) -> i32 {
         self.group_epoch
     }
@@ -126,7 +125,7 @@ impl ConsumerGroup {
         self.members.values().filter_map(|member| member.subscribed_topic_regex.clone()).collect()
     }
 
-    /// How many members have subscribed with this regular expression.
+    /// The number of members that subscribe with this regular expression.
     pub(super) fn subscribers_of_regex(&self, regex: &str) -> usize {
         self.members.values().filter(|member| member.subscribed_topic_regex.as_deref() == Some(regex)).count()
     }
@@ -136,27 +135,28 @@ impl ConsumerGroup {
         self.members.get_key_value(self.static_members.get(instance_id)?)
     }
 
-    /// What the member is to have.
+    /// The member's target assignment; empty if it has none.
     pub(super) fn target(&self, member_id: &str) -> Partitions {
         self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// Who has the partition, assigned or pending revocation.
+    /// The member that has the partition assigned or pending revocation.
     pub fn owner(&self, partition: TopicIdPartition) -> Option<&Rc<str>> {
         self.owners.get(&partition)
     }
 
-    /// The estimated size of all that members have brought along and been assigned. Their timers hold copies of the group id.
+    /// The estimated size of the members' metadata and assignments. Their timers hold copies of the group id.
     pub(crate) fn member_bytes(&self, group_id: &str) -> usize {
         self.bytes + 2 * group_id.len() * self.members.len()
     }
 
-    /// The records that end the group.
+    /// Appends the tombstones that delete the group.
     pub(crate) fn tombstones(&self, group_id: &str, records: &mut Vec<GroupRecord<'static>>) {
         records.extend(Records { group_id }.no_group_and_members(self));
     }
 
-    /// Applies one of the group's records; records of other kinds change nothing. Returns whether the group still exists.
+    /// Applies one of the group's records; records of other kinds change nothing. Returns whether the group
+    /// still exists.
     pub(crate) fn replay(&mut self, record: &GroupRecord<'_>) -> bool {
         match record {
             GroupRecord::ConsumerGroupMetadata(_, Some(value)) => {
@@ -259,7 +259,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member's partitions belong to nobody, unless another has them by now: a compacted log may tell of the new owner first.
+    /// Clears the member's ownership of its partitions, except those that already have another owner: in a
+    /// compacted log, the new owner's record may come first.
     fn forget_partitions(&mut self, member_id: &str) {
         let Some(member) = self.members.get(member_id) else { return };
         for partition in member.current.assigned.iter().chain(member.current.pending_revocation.iter()) {

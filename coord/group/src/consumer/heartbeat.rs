@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: a member joins, stays, moves towards its target.
+//! Validates and processes ConsumerGroupHeartbeat requests.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use super::partitions::Partitions;
 use super::refusal::Refusal;
 use crate::record::GroupRecord;
 
-/// The longest id of a member or instance, in bytes: what a key in `__consumer_offsets` can hold.
+/// The maximum length of a member id or instance id, limited by the key format of `__consumer_offsets`.
 const MAX_ID_BYTES: usize = i16::MAX as usize;
 
-/// Checks what a request says, without a look at the group.
+/// Performs the checks that do not depend on the group's state.
 pub(super) fn validate(
     env: &Environment<'_>,
     version: i16,
@@ -84,7 +84,7 @@ pub(super) fn validate(
     Ok(())
 }
 
-/// Refuses a new member of a group that is full.
+/// Rejects a new member if the group is full.
 pub(super) fn check_room(
     env: &Environment<'_>,
     group: &ConsumerGroup,
@@ -99,8 +99,8 @@ pub(super) fn check_room(
     Ok(())
 }
 
-/// Refuses an epoch that is not the member's. The epoch before is taken once more from a member that owns nothing but what it is
-/// assigned: the answer with the new epoch may have been lost.
+/// Fences a request with the wrong member epoch. The previous epoch is accepted if the member owns only
+/// assigned partitions, because the response with the new epoch may have been lost.
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Result<(), Refusal> {
     let current = &member.current;
     let lost_answer = || {
@@ -122,28 +122,28 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Resul
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// What a heartbeat leads to.
+/// The result of an accepted heartbeat.
 pub(super) struct Heartbeat {
     /// The records to append.
     pub records: Vec<GroupRecord<'static>>,
     /// The group's size, if the member is new or has changed.
     pub size: Option<GroupSize>,
-    /// What the member owns then.
+    /// The member's assignment after the heartbeat.
     pub current: CurrentAssignment,
-    /// What it owned before.
+    /// The member's assigned partitions before the heartbeat.
     pub assigned_before: Partitions,
-    /// Whether the member has made a step.
+    /// Whether reconciliation changed the member's current assignment.
     pub moved: bool,
     /// Whether a new target assignment was computed.
     pub has_assigned: bool,
     /// The time until a delayed target assignment.
     pub delay_ms: Option<i32>,
-    /// The member's rebalance time-out, in ms.
     pub rebalance_timeout_ms: i32,
 }
 
-/// Decides on the heartbeat of the member `member_id` (which is the request's, or a new one if the request has none).
-/// `check_topics` says that topics may have changed since the group has last looked. `delay_ms` is the rest of the assignment interval.
+/// Processes a heartbeat. `member_id` is the request's, or a generated one if the request has none.
+/// `check_topics` is set if topics may have changed since the group's last check. `delay_ms` is the remainder
+/// of the assignment interval.
 pub(super) fn decide(
     mut draft: Draft<'_>,
     member_id: &str,
@@ -196,7 +196,7 @@ pub(super) fn decide(
     })
 }
 
-/// What the member says it owns, if it says so.
+/// The owned partitions that the request reports, if present.
 fn owned_partitions(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<Partitions> {
     let topics = request.topic_partitions.as_ref()?;
     Some(Partitions::from_topics(topics.iter().map(|topic| (topic.topic_id, topic.partitions.as_slice()))))
@@ -216,7 +216,7 @@ fn dynamic_member(
     }
 }
 
-/// A member that has just come.
+/// The initial state of a joining member.
 pub(super) fn new_member() -> Member {
     Member { rebalance_timeout_ms: -1, ..Member::default() }
 }
@@ -233,7 +233,7 @@ fn static_member(
     match existing {
         None if joins => Ok(draft.group().members.get(member_id).cloned().unwrap_or_else(new_member)),
         None => Err(Refusal::unknown_instance(instance_id)),
-        // A member that has been fenced joins again under its old id.
+        // A fenced member rejoins with its old id.
         Some((existing_id, member))
             if joins
                 && *existing_id == *member_id
@@ -259,7 +259,7 @@ fn static_member(
     }
 }
 
-/// Gives the place of a static member to the one that takes over its instance id.
+/// Transfers a static member's state to the new member id that claims its instance id.
 pub(super) fn take_over(
     draft: &mut Draft<'_>,
     existing_id: &Rc<str>,
@@ -272,7 +272,7 @@ pub(super) fn take_over(
     member
 }
 
-/// The member with what the request says; what it leaves out stays.
+/// Returns the member updated from the request. Omitted fields keep their values.
 fn with_request(
     before: &Member,
     (client_id, client_host): (&str, &str),
@@ -308,8 +308,8 @@ fn with_request(
     member
 }
 
-/// The answer to a heartbeat. It carries the assignment if that has changed or the member has told everything about itself, which it does
-/// when it joins and after errors.
+/// Builds the heartbeat response. It includes the assignment if that has changed or the request was a full
+/// one, which members send when they join and after errors.
 pub(super) fn response(
     member_id: &str,
     request: &ConsumerGroupHeartbeatRequest<'_>,

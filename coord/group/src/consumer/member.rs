@@ -1,4 +1,4 @@
-//! A member of a consumer group: what it has told about itself, and what it owns.
+//! A member of a consumer group: its metadata and current assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,22 +14,22 @@ use crate::memory;
 
 /// The epoch with which a member joins.
 pub const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
-/// The epoch with which a member leaves for good.
+/// The epoch with which a member leaves permanently.
 pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
-/// The epoch with which a static member leaves for a while, and which it has until it is back.
+/// The epoch with which a static member leaves temporarily. It keeps this epoch until it rejoins.
 pub const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
-/// How far a member is on the way to its target.
+/// The reconciliation state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MemberState {
-    /// The member owns its target (of its epoch).
+    /// The member owns the target assignment of its epoch.
     #[default]
     Stable,
-    /// The member has to give up partitions before it can move on to the target's epoch.
+    /// The member must revoke partitions before it can advance to the assignment epoch.
     UnrevokedPartitions,
-    /// The member is in the target's epoch and waits for partitions that others have not given up.
+    /// The member is at the assignment epoch and waits for other members to release partitions.
     UnreleasedPartitions,
-    /// A state that a later version has written.
+    /// A state written by a newer version.
     Unknown,
 }
 
@@ -53,20 +53,20 @@ impl MemberState {
     }
 }
 
-/// What a member owns, and in which epoch: the content of a ConsumerGroupCurrentMemberAssignment record.
+/// A member's epoch and partitions, as stored in a ConsumerGroupCurrentMemberAssignment record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CurrentAssignment {
-    /// The epoch that the member is in, which its next request has to name.
+    /// The epoch that the member's next request must carry.
     pub member_epoch: i32,
-    /// The epoch before, which the member names if it has not got the answer with the new one.
+    /// The epoch that the member sends if it has missed the last response.
     pub previous_member_epoch: i32,
-    /// How far the member is.
     pub state: MemberState,
     /// The partitions that the member may use.
     pub assigned: Partitions,
-    /// The partitions that the member has been told to give up and has not yet given up.
+    /// The partitions whose revocation the member has not acknowledged yet.
     pub pending_revocation: Partitions,
-    /// For each partition that is assigned or pending revocation, the member epoch at which the member got it (KIP-1251).
+    /// For each partition that is assigned or pending revocation, the member epoch at which the member got it
+    /// (KIP-1251).
     pub assignment_epochs: AssignmentEpochs,
 }
 
@@ -79,7 +79,7 @@ pub(super) fn assigned_at(partitions: &Partitions, epoch: i32) -> AssignmentEpoc
 }
 
 impl CurrentAssignment {
-    /// The record's value.
+    /// Converts the assignment to its record value.
     pub fn to_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue<'static> {
         let topic = |(topic_id, partitions): (_, Vec<i32>)| {
             let epoch =
@@ -98,7 +98,7 @@ impl CurrentAssignment {
         }
     }
 
-    /// What the record's value says.
+    /// Restores an assignment from its record value.
     pub fn from_value(value: &ConsumerGroupCurrentMemberAssignmentValue<'_>) -> Self {
         let partitions = |topics: &[TopicPartitions<'_>]| {
             Partitions::from_topics(topics.iter().map(|topic| (topic.topic_id, topic.partitions.as_slice())))
@@ -124,67 +124,64 @@ impl CurrentAssignment {
         }
     }
 
-    /// The member epoch at which the member got the partition; `None` if it is neither assigned nor pending revocation.
+    /// The member epoch at which the member got the partition; `None` if it is neither assigned nor pending
+    /// revocation.
     pub fn assignment_epoch(&self, partition: TopicIdPartition) -> Option<i32> {
         self.assignment_epochs.get(&partition).copied()
     }
 
-    /// Whether the member has arrived at the target of this epoch.
+    /// Whether the member has reached the target assignment of this epoch.
     pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.member_epoch == target_epoch
     }
 }
 
-/// A protocol of a classic member: its name and the subscription in the form that the protocol wants.
+/// A protocol that a classic member supports, with its encoded subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicProtocol {
-    /// The protocol's name, which is that of a client-side assignor.
+    /// The name of a client-side assignor.
     pub name: String,
     /// A version and a ConsumerProtocolSubscription.
     pub metadata: Vec<u8>,
 }
 
-/// What is known besides of a member that uses the classic protocol (KIP-848, online migration).
+/// The additional metadata of a member that uses the classic protocol (KIP-848 online migration).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicMember {
-    /// The session time-out that the member has asked for, in ms.
+    /// The session timeout from the member's JoinGroup.
     pub session_timeout_ms: i32,
     /// The protocols that the member supports, the preferred one first.
     pub protocols: Vec<ClassicProtocol>,
 }
 
-/// A member. Its parts are shared between copies.
+/// A member of a consumer group. Clones share their contents.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Member {
-    /// The id of static membership.
+    /// The group instance id of a static member.
     pub instance_id: Option<Rc<str>>,
-    /// The rack of the client.
     pub rack_id: Option<Rc<str>>,
-    /// Name the client gives itself.
     pub client_id: Rc<str>,
-    /// Address the member connects from.
+    /// The address that the member connects from.
     pub client_host: Rc<str>,
-    /// How long the member may take to give up partitions (or, with the classic protocol, to rejoin), in ms; -1 if it has not said.
+    /// The time allowed to revoke partitions or, with the classic protocol, to rejoin; -1 if not provided.
     pub rebalance_timeout_ms: i32,
     /// The topics the member has subscribed to by name.
     pub subscribed_topic_names: Rc<BTreeSet<String>>,
     /// The regular expression of topics the member has subscribed to; never empty.
     pub subscribed_topic_regex: Option<Rc<str>>,
-    /// The assignor that the member would like.
+    /// The member's preferred assignor.
     pub server_assignor: Option<Rc<str>>,
     /// Set while the member uses the classic protocol.
     pub classic: Option<Rc<ClassicMember>>,
-    /// What the member owns.
     pub current: CurrentAssignment,
 }
 
 impl Member {
-    /// Whether the member uses the classic protocol.
     pub fn uses_classic_protocol(&self) -> bool {
         self.classic.is_some()
     }
 
-    /// Its estimated size, without its assignment.
+    /// The member's estimated size, excluding its assignment.
     pub(super) fn bytes(&self, member_id: &str) -> usize {
         let optional =
             [&self.instance_id, &self.rack_id, &self.subscribed_topic_regex, &self.server_assignor];
@@ -198,7 +195,7 @@ impl Member {
                 .sum::<usize>()
     }
 
-    /// Whether what the member has told about itself is the same in `other`.
+    /// Whether both members are equal apart from their current assignments.
     pub fn has_same_metadata(&self, other: &Member) -> bool {
         let aligned = Member { current: other.current.clone(), ..self.clone() };
         aligned == *other
@@ -236,7 +233,7 @@ impl Member {
         }
     }
 
-    /// The member of which the record's value tells, owning what `current` says.
+    /// Restores a member from its record value and current assignment.
     pub fn from_value(value: &ConsumerGroupMemberMetadataValue<'_>, current: CurrentAssignment) -> Self {
         let text = |text: &std::borrow::Cow<'_, str>| Rc::from(text.as_ref());
         let protocol = |protocol: &ClassicProtocolValue<'_>| ClassicProtocol {

@@ -1,5 +1,6 @@
-//! Online migration (KIP-848): a classic group of consumers becomes a consumer group when the first member of the new protocol comes, and
-//! a classic group again when the last one goes. Offsets stay where they are; members that stay keep their partitions.
+//! Online migration (KIP-848). A classic group of consumers is upgraded when the first consumer protocol
+//! member joins, and downgraded when the last one leaves. Offsets are unaffected, and the remaining members
+//! keep their partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,8 +20,8 @@ use crate::record::GroupRecord;
 
 const LOGGER: &str = "coord::group::consumer::migration";
 
-/// Whether the group becomes a classic one when the members `leaving` are gone (`replaced`: when a classic member has taken the place of
-/// the one that goes).
+/// Whether removing the members in `leaving` downgrades the group. `replaced` is set if a classic member
+/// replaces the leaving one.
 pub(super) fn may_downgrade(
     env: &Environment<'_>,
     group: &ConsumerGroup,
@@ -38,8 +39,9 @@ pub(super) fn may_downgrade(
         && size <= usize::try_from(env.config.group_max_size).unwrap_or(0)
 }
 
-/// Ends the consumer group and makes a classic one of the members that stay, in the group's epoch, with their targets as assignments.
-/// It has to rebalance, unless all stay who were there.
+/// Replaces the consumer group with a classic group of the remaining members. The group epoch becomes the
+/// generation, and their targets become their assignments. The caller must trigger a rebalance if any member
+/// has left.
 pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
     let group = draft.group().clone();
     for record in draft.make.no_group_and_members(&group) {
@@ -82,7 +84,7 @@ pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
     ));
 }
 
-/// The protocol that all members know and most like best.
+/// Selects the protocol that most members prefer among those that all support.
 fn common_protocol(members: impl Iterator<Item = Rc<ClassicMember>>) -> Option<String> {
     let members: Vec<_> = members.collect();
     let common =
@@ -96,8 +98,8 @@ fn common_protocol(members: impl Iterator<Item = Rc<ClassicMember>>) -> Option<S
     votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name.to_owned())
 }
 
-/// The records that make a consumer group of a classic one, and the group that they make. Refused if the policy, the size or the members'
-/// protocols do not allow it.
+/// Returns the records that convert a classic group to a consumer group, and the resulting group. Fails if
+/// the migration policy, the group's size or the members' protocols do not allow it.
 pub(super) fn upgrade(
     env: &Environment<'_>,
     group_id: &str,

@@ -1,27 +1,28 @@
-//! The consumer protocol of KIP-848: the broker assigns, one request does everything.
+//! The consumer group protocol (KIP-848): server-side assignment, driven by a single heartbeat request.
 //!
 //! | module | owns |
 //! |---|---|
 //! | [`partitions`] | a set of partitions |
 //! | [`assignor`] | server-side assignors: `uniform` and `range` |
-//! | [`topics`] | what coordinators know of topics, and the hash by which a group notices that they have changed |
-//! | [`member`] | a member: what it has told about itself, what it owns |
-//! | [`group`] | [`ConsumerGroup`]: what a group's records say |
-//! | `records` | the records |
-//! | `reconcile` | a member's next step towards its target |
-//! | `draft` | a group while a decision is made: epochs, targets, regular expressions |
+//! | [`topics`] | the coordinator's view of topics, and the metadata hash that detects changes |
+//! | [`member`] | a member's metadata and current assignment |
+//! | [`group`] | [`ConsumerGroup`]: the state that replay builds |
+//! | `records` | record builders |
+//! | `reconcile` | reconciliation of a member with its target assignment |
+//! | `draft` | the working copy of a group during a decision: epochs, target assignments, regular expressions |
 //! | `heartbeat` | ConsumerGroupHeartbeat |
 //! | `describe` | ConsumerGroupDescribe |
-//! | `offsets` | who may commit and fetch offsets |
+//! | `offsets` | validation of offset commits and fetches |
 //! | `classic_member` | members that use the classic protocol in a consumer group |
-//! | `consumer_protocol` | what such members send as metadata and get as assignments |
-//! | `migration` | a classic group becomes a consumer group, and back |
-//! | `service`, `classic_service` | where the coordinator hands over to this protocol |
-//! | [`refusal`] | why a request was refused |
+//! | `consumer_protocol` | the encoding of classic members' subscriptions and assignments |
+//! | `migration` | upgrade from and downgrade to a classic group |
+//! | `service`, `classic_service` | the coordinator's entry points for consumer groups |
+//! | [`error`] | the error of a rejected request |
 //!
-//! A group has three kinds of epochs. The *group epoch* grows when members, subscriptions or topics change. The *assignment epoch* says
-//! for which group epoch the targets were computed. A member's epoch says how far it has come; it moves to the assignment epoch when it
-//! has given up everything that it is not to have any more.
+//! A group has three kinds of epochs. The *group epoch* is bumped when members, subscriptions or topics
+//! change. The *assignment epoch* is the group epoch for which the target assignment was computed. A *member
+//! epoch* advances to the assignment epoch once the member has revoked all partitions that are not in its
+//! target.
 
 pub mod assignor;
 mod classic_member;

@@ -1,4 +1,4 @@
-//! Which members of a consumer group may commit and fetch offsets.
+//! Validation of offset commits and fetches for consumer groups.
 
 use protocol::ErrorCode;
 use storage::types::{PartitionId, TopicIdPartition};
@@ -7,12 +7,14 @@ use super::group::ConsumerGroup;
 use super::member::Member;
 use super::topics::TopicsView;
 
-/// First version of OffsetCommit that says STALE_MEMBER_EPOCH, which members of the consumer protocol have to understand.
+/// The first OffsetCommit version that can return STALE_MEMBER_EPOCH. Consumer protocol members must use at
+/// least this version.
 const OFFSET_COMMIT_WITH_MEMBER_EPOCH: i16 = 9;
 
 impl ConsumerGroup {
-    /// Whether this member may commit offsets of `partitions` (topic names and indexes) in this epoch. An epoch below 0 is somebody outside
-    /// (an administrator), who may while there are no members.
+    /// Checks that the member may commit offsets of `partitions` (topic names and indexes) at this epoch. A
+    /// negative epoch identifies a non-member, such as an admin client, which may commit only while the group
+    /// is empty.
     pub(crate) fn validate_offset_commit<'p>(
         &self,
         member_id: &str,
@@ -31,7 +33,8 @@ impl ConsumerGroup {
         check_commit_epoch(member, member_epoch, topics, partitions)
     }
 
-    /// The same for a commit in a transaction. A producer may leave out who has consumed.
+    /// Like `validate_offset_commit`, for a transactional commit. A producer may omit the consumer's
+    /// identity.
     pub(crate) fn validate_txn_offset_commit<'p>(
         &self,
         member_id: &str,
@@ -48,7 +51,8 @@ impl ConsumerGroup {
         check_commit_epoch(member, member_epoch, topics, partitions)
     }
 
-    /// Whether this member may fetch offsets in this epoch; no member and an epoch below 0 is somebody outside, who may.
+    /// Checks that the member may fetch offsets at this epoch. A non-member (no member id and a negative
+    /// epoch) is always allowed.
     pub(crate) fn validate_offset_fetch(
         &self,
         member_id: Option<&str>,
@@ -62,7 +66,8 @@ impl ConsumerGroup {
     }
 }
 
-/// A commit may carry an older member epoch if the member has owned all of its partitions since that epoch (KIP-1251).
+/// A commit may carry an older member epoch if the member has owned all of its partitions since that epoch
+/// (KIP-1251).
 fn check_commit_epoch<'p>(
     member: &Member,
     epoch: i32,

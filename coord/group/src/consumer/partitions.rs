@@ -1,4 +1,4 @@
-//! A set of partitions, as members own it and targets name it.
+//! The partition set used for current and target assignments.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -6,19 +6,20 @@ use std::rc::Rc;
 use storage::types::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
-/// A set of partitions in the order of topic id and index. Copies share it, so that a member is copied cheaply.
+/// An immutable set of partitions, sorted by topic id and index. It is reference-counted, so members are
+/// cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Partitions(Rc<Vec<TopicIdPartition>>);
 
 impl Partitions {
-    /// The set of these partitions, each of which may stand there more than once.
+    /// Sorts and deduplicates `partitions`.
     pub fn new(mut partitions: Vec<TopicIdPartition>) -> Self {
         partitions.sort_unstable();
         partitions.dedup();
         Partitions(Rc::new(partitions))
     }
 
-    /// The set that messages and records give topic by topic.
+    /// Builds a set from the per-topic lists of a message or record.
     pub fn from_topics<'a>(topics: impl IntoIterator<Item = (Uuid, &'a [i32])>) -> Self {
         let topics = topics.into_iter();
         let of_topic = |(topic_id, partitions): (Uuid, &'a [i32])| {
@@ -27,12 +28,10 @@ impl Partitions {
         Partitions::new(topics.flat_map(of_topic).collect())
     }
 
-    /// The number of partitions.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -42,7 +41,6 @@ impl Partitions {
         self.0.iter().copied()
     }
 
-    /// Whether the partition is in the set.
     pub fn contains(&self, partition: TopicIdPartition) -> bool {
         self.0.binary_search(&partition).is_ok()
     }
@@ -52,7 +50,7 @@ impl Partitions {
         self.difference(other).is_empty()
     }
 
-    /// Whether a partition is in both sets.
+    /// Whether the sets have any partition in common.
     pub fn intersects(&self, other: &Partitions) -> bool {
         self.0.iter().any(|partition| other.contains(*partition))
     }
@@ -76,13 +74,13 @@ impl Partitions {
         }
     }
 
-    /// The partitions for which `keep` says so; the same set if it says so for all.
+    /// Returns the partitions that satisfy `keep`. Shares the allocation if all of them do.
     pub fn retain(&self, mut keep: impl FnMut(TopicIdPartition) -> bool) -> Partitions {
         let kept: Vec<_> = self.iter().filter(|partition| keep(*partition)).collect();
         if kept.len() == self.len() { self.clone() } else { Partitions(Rc::new(kept)) }
     }
 
-    /// The partitions topic by topic, as messages and records give them.
+    /// Groups the partitions by topic, as in messages and records.
     pub fn by_topic(&self) -> Vec<(Uuid, Vec<i32>)> {
         let same_topic =
             |a: &TopicIdPartition, b: &TopicIdPartition| a.topic_id.cmp(&b.topic_id) == Ordering::Equal;

@@ -1,8 +1,8 @@
-//! The next step of a member towards its target (Kafka's `CurrentAssignmentBuilder`).
+//! Reconciles a member with its target assignment (Kafka's `CurrentAssignmentBuilder`).
 //!
-//! A partition passes from one member to another in three steps, each with a heartbeat of its own: the old owner is told to give it up,
-//! the old owner says that it has, the new owner is told that it may use it. Meanwhile it is in exactly one member's
-//! [`CurrentAssignment`], as assigned or as pending revocation, and so it never has two owners.
+//! Moving a partition takes three heartbeats: the old owner receives the revocation, the old owner
+//! acknowledges it, and the new owner receives the assignment. Throughout, the partition is assigned or
+//! pending revocation in at most one member's [`CurrentAssignment`], so it never has two owners.
 
 use std::rc::Rc;
 
@@ -11,15 +11,14 @@ use storage::types::TopicIdPartition;
 use super::member::{AssignmentEpochs, CurrentAssignment, MemberState};
 use super::partitions::Partitions;
 
-/// What a member's next step depends on.
+/// The inputs of one reconciliation step.
 pub(super) struct Reconciliation<'a, F: Fn(TopicIdPartition) -> bool> {
-    /// Where the member is.
     pub current: &'a CurrentAssignment,
     /// The epoch of the group's target assignment.
     pub target_epoch: i32,
-    /// What the member is to have.
+    /// The member's target assignment.
     pub target: &'a Partitions,
-    /// What the member says it owns; `None` if it did not say.
+    /// The owned partitions that the request reports; `None` if it omits them.
     pub owned: Option<&'a Partitions>,
     /// Whether the request is a join, so that the member has no earlier assignment left to apply.
     pub is_joining: bool,
@@ -27,12 +26,12 @@ pub(super) struct Reconciliation<'a, F: Fn(TopicIdPartition) -> bool> {
     pub belongs_to_another: F,
 }
 
-/// The member is in a state that this version does not know: it has to rejoin without partitions.
+/// The member's state is unknown to this version, so it must rejoin without partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct UnknownState;
 
 impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
-    /// Where the member is afterwards; the same as before if it cannot move.
+    /// Returns the member's next assignment, which is unchanged if it cannot make progress.
     pub fn next(&self) -> Result<CurrentAssignment, UnknownState> {
         let current = self.current;
         match current.state {
@@ -48,7 +47,8 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
         }
     }
 
-    /// Whether the member may still use one of the partitions: it has not said what it owns, or says so.
+    /// Whether the member may still own any of `partitions`: it reports one of them, or omits its owned
+    /// partitions.
     fn may_own(&self, partitions: &Partitions) -> bool {
         self.owned.is_none_or(|owned| owned.intersects(partitions))
     }
@@ -56,11 +56,11 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
     fn step(&self) -> CurrentAssignment {
         let kept = self.current.assigned.intersection(self.target);
         let to_revoke = self.current.assigned.difference(self.target);
-        // The Java client reports a partial assignment while it waits for metadata, and may apply the whole one
-        // before it sees this response. It has to report again once it has the partitions that it keeps.
+        // The Java client reports a partial assignment while it waits for metadata, and may apply the whole
+        // one before it sees this response. It has to report again once it has the partitions that it keeps.
         let is_applying = !self.is_joining && self.owned.is_some_and(|owned| !kept.is_subset(owned));
         if !to_revoke.is_empty() && (is_applying || self.may_own(&to_revoke)) {
-            // The epoch stays, so that the member may still commit offsets of what it gives up.
+            // Keep the epoch, so that the member can still commit offsets of the partitions that it revokes.
             return CurrentAssignment {
                 member_epoch: self.current.member_epoch,
                 previous_member_epoch: self.current.member_epoch,
@@ -133,7 +133,7 @@ mod tests {
         }
     }
 
-    /// The next step towards `target` in epoch 11, when the partitions `others` belong to other members.
+    /// Runs one step towards `target` at epoch 11, while other members own the partitions in `others`.
     fn next(
         current: &CurrentAssignment,
         target: &[i32],

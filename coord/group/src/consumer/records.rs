@@ -1,4 +1,4 @@
-//! The records of a consumer group.
+//! Builders for the records of a consumer group.
 
 use protocol::messages::group_log::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupMemberMetadataKey, ConsumerGroupMetadataKey,
@@ -13,10 +13,9 @@ use super::member::{CurrentAssignment, Member};
 use super::partitions::Partitions;
 use crate::record::GroupRecord;
 
-/// Makes the records of one group.
+/// Builds the records of one group.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Records<'a> {
-    /// The group's id.
     pub group_id: &'a str,
 }
 
@@ -34,19 +33,18 @@ impl Records<'_> {
         )
     }
 
-    /// The end of the group.
     pub fn no_group(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupMetadata(key, None)
     }
 
-    /// The end of a record that versions before 4.1 have written.
+    /// The tombstone of a record that only Kafka before 4.1 writes.
     pub fn no_partition_metadata(&self) -> GroupRecord<'static> {
         let key = ConsumerGroupPartitionMetadataKey { group_id: self.id() };
         GroupRecord::ConsumerGroupPartitionMetadata(key, None)
     }
 
-    /// What a member has told about itself.
+    /// A member's metadata and subscription.
     pub fn member(&self, member_id: &str, member: &Member) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupMemberMetadata(self.member_key(member_id), Some(member.to_value()))
     }
@@ -55,7 +53,7 @@ impl Records<'_> {
         ConsumerGroupMemberMetadataKey { group_id: self.id(), member_id: member_id.to_owned().into() }
     }
 
-    /// What a member owns.
+    /// A member's current assignment.
     pub fn current(&self, member_id: &str, current: &CurrentAssignment) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupCurrentMemberAssignment(
             self.current_key(member_id),
@@ -68,7 +66,7 @@ impl Records<'_> {
         ConsumerGroupCurrentMemberAssignmentKey { group_id: self.id(), member_id }
     }
 
-    /// What a member is to have.
+    /// A member's target assignment.
     pub fn target(&self, member_id: &str, target: &Partitions) -> GroupRecord<'static> {
         let topics = target.by_topic().into_iter();
         let topic_partitions = topics
@@ -83,14 +81,14 @@ impl Records<'_> {
         ConsumerGroupTargetAssignmentMemberKey { group_id: self.id(), member_id }
     }
 
-    /// The epoch of the targets.
+    /// The epoch of the target assignment.
     pub fn assignment_epoch(&self, assignment_epoch: i32) -> GroupRecord<'static> {
         let key = ConsumerGroupTargetAssignmentMetadataKey { group_id: self.id() };
         let value = ConsumerGroupTargetAssignmentMetadataValue { assignment_epoch, ..Default::default() };
         GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, Some(value))
     }
 
-    /// The topics that a regular expression stands for.
+    /// The topics that a regular expression matches.
     pub fn regex(&self, regex: &str, resolved: &ResolvedRegularExpression) -> GroupRecord<'static> {
         let value = ConsumerGroupRegularExpressionValue {
             topics: resolved.topics.iter().map(|topic| topic.clone().into()).collect(),
@@ -101,7 +99,7 @@ impl Records<'_> {
         GroupRecord::ConsumerGroupRegularExpression(self.regex_key(regex), Some(value))
     }
 
-    /// Nobody subscribes with the regular expression any more.
+    /// The tombstone of a regular expression that has no subscribers left.
     pub fn no_regex(&self, regex: &str) -> GroupRecord<'static> {
         GroupRecord::ConsumerGroupRegularExpression(self.regex_key(regex), None)
     }
@@ -111,7 +109,8 @@ impl Records<'_> {
         ConsumerGroupRegularExpressionKey { group_id: self.id(), regular_expression }
     }
 
-    /// The end of a member, in the order that Kafka's coordinator wants: what it owns, what it was to have, who it was.
+    /// A member's tombstones, in the order that Kafka's coordinator requires: current assignment, target
+    /// assignment, metadata.
     pub fn no_member(&self, member_id: &str) -> [GroupRecord<'static>; 3] {
         [
             GroupRecord::ConsumerGroupCurrentMemberAssignment(self.current_key(member_id), None),
@@ -120,7 +119,7 @@ impl Records<'_> {
         ]
     }
 
-    /// The end of everything that the group has records of.
+    /// The tombstones of all of the group's records.
     pub fn no_group_and_members(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let members = || group.members.keys();
         let mut records: Vec<_> = members()
@@ -142,7 +141,7 @@ impl Records<'_> {
         records
     }
 
-    /// The records that make a group out of nothing.
+    /// The records that create the group from scratch.
     pub fn whole_group(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let mut records: Vec<_> = group.members.iter().map(|(id, member)| self.member(id, member)).collect();
         records.push(self.epoch(group.group_epoch, group.metadata_hash));

@@ -1,15 +1,13 @@
-//! Why a request to a consumer group was refused.
+//! The error type for requests to consumer, share and streams groups.
 
 use protocol::ErrorCode;
 use thiserror::Error;
 
-/// A refusal: Kafka's error code and, for people, what is wrong.
+/// The error code and human-readable message of a rejected request.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// The code that the client gets.
     pub code: ErrorCode,
-    /// What is wrong.
     pub message: String,
 }
 
@@ -20,12 +18,11 @@ impl From<ErrorCode> for Refusal {
 }
 
 impl Refusal {
-    /// A refusal with this code.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Refusal { code, message: message.into() }
     }
 
-    /// The request contradicts itself or leaves out what it needs.
+    /// The request is inconsistent or lacks a required field.
     pub(crate) fn invalid_request(message: impl Into<String>) -> Self {
         Refusal::new(ErrorCode::INVALID_REQUEST, message)
     }
@@ -48,7 +45,7 @@ impl Refusal {
         Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, format!("Instance id {instance_id} is unknown."))
     }
 
-    /// Another member has the instance id now.
+    /// Another member now owns the instance id.
     pub(crate) fn fenced_instance(member_id: &str, instance_id: &str, by: &str) -> Self {
         let message =
             format!("Static member {member_id} with instance id {instance_id} was fenced by member {by}.");

@@ -1,4 +1,5 @@
-//! Where the coordinator hands over to this protocol: replay, timers, failures, and ConsumerGroupHeartbeat and -Describe.
+//! The coordinator's entry points for consumer groups: ConsumerGroupHeartbeat, ConsumerGroupDescribe, replay,
+//! timers and failed appends.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,20 +29,21 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::consumer::service";
 
-/// What all consumer groups of a coordinator share. Nothing of it has to survive.
+/// State shared by all consumer groups of a coordinator. None of it is persisted.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerContext {
     topics: Rc<TopicsView>,
-    /// The version of the first view that had the topics created last.
+    /// The version of the latest view that added topics.
     version_with_new_topics: i64,
-    /// Groups that have looked at their topics since these have changed.
+    /// The groups whose metadata hash has been checked since topics last changed.
     up_to_date: BTreeSet<Rc<str>>,
-    /// Configs of single groups.
+    /// Per-group config overrides, by group id.
     overrides: Rc<BTreeMap<String, GroupOverrides>>,
 }
 
 impl GroupCoordinator {
-    /// Tells the coordinator what topics there are: once before requests are let in, then after each change.
+    /// Updates the coordinator's view of topics. Must be called before the first request and after each
+    /// change.
     pub fn metadata_changed(&mut self, topics: &Rc<TopicsView>, now: Now) -> Output {
         self.advance_clock(now);
         let context = &mut self.consumer;
@@ -50,19 +52,19 @@ impl GroupCoordinator {
             context.version_with_new_topics = topics.version();
         }
         if !changed.is_empty() {
-            // Each group compares hashes with its next heartbeat; most will find that they are not concerned.
+            // Each group rechecks its metadata hash on its next heartbeat. Most are unaffected.
             context.up_to_date.clear();
         }
         context.topics = topics.clone();
         Output::default()
     }
 
-    /// The topics that it was told of last.
+    /// The latest view of the cluster's topics.
     pub fn topics(&self) -> &Rc<TopicsView> {
         &self.consumer.topics
     }
 
-    /// Sets the configs of single groups, by group id; groups that are missing have none.
+    /// Replaces all per-group config overrides, which are keyed by group id.
     pub fn set_group_overrides(&mut self, overrides: Rc<BTreeMap<String, GroupOverrides>>) {
         self.consumer.overrides = overrides;
     }
@@ -74,7 +76,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// ConsumerGroupHeartbeat, versions 0-1.
+    /// Handles ConsumerGroupHeartbeat, versions 0-1.
     pub fn consumer_group_heartbeat(
         &mut self,
         context: &RequestContext<'_>,
@@ -98,7 +100,7 @@ impl GroupCoordinator {
         output
     }
 
-    /// ConsumerGroupDescribe, versions 0-1: one entry for each name.
+    /// Handles ConsumerGroupDescribe, versions 0-1. Returns one entry per group id.
     pub fn consumer_group_describe(&self, group_ids: &[Cow<'_, str>]) -> Vec<DescribedGroup<'static>> {
         let failed = |group_id: &str, message: String| DescribedGroup {
             group_id: group_id.to_owned().into(),
@@ -114,7 +116,7 @@ impl GroupCoordinator {
         group_ids.iter().map(describe).collect()
     }
 
-    /// What decisions depend on besides the group.
+    /// The inputs of a decision, without authorization restrictions.
     pub(super) fn environment(&self) -> Environment<'_> {
         Environment {
             config: &self.config,
@@ -134,19 +136,18 @@ impl GroupCoordinator {
         Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     }
 
-    /// Whether the group's topics may have changed since it has last looked.
+    /// Whether topics may have changed since the group's metadata hash was last checked.
     pub(super) fn has_to_check_topics(&self, group_id: &str) -> bool {
         !self.consumer.up_to_date.contains(group_id)
     }
 
-    /// Remembers that the group has looked at its topics.
     pub(super) fn topics_checked(&mut self, group_id: &str) {
         if self.has_to_check_topics(group_id) {
             self.consumer.up_to_date.insert(group_id.into());
         }
     }
 
-    /// A member joins or sends a heartbeat.
+    /// Handles a heartbeat from a joining or existing member.
     fn stay(
         &mut self,
         context: &RequestContext<'_>,
@@ -181,7 +182,8 @@ impl GroupCoordinator {
         );
         let mut output = Output::default();
         if is_upgrade {
-            // Whoever waits for the classic rebalance is to join again, now to the consumer group.
+            // Members that are waiting for the classic rebalance must rejoin, now as members of the consumer
+            // group.
             output.extend(self.classic_operation(group_id, |operation, _| {
                 operation.fail_waiting_joins(ErrorCode::REBALANCE_IN_PROGRESS);
                 operation.fail_waiting_syncs(ErrorCode::REBALANCE_IN_PROGRESS);
@@ -209,7 +211,8 @@ impl GroupCoordinator {
         if self.admits_members(group_id, growth) { Ok(()) } else { Err(Refusal::out_of_memory()) }
     }
 
-    /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there is one.
+    /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there
+    /// is one.
     pub(super) fn cancel_timers_of_replaced(
         &mut self,
         group_id: &str,
@@ -225,7 +228,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The group that a heartbeat is for, and the records that make it one: of nothing if a member joins, or of a classic group.
+    /// Returns the records of any conversion, and the group for a heartbeat. A join creates a missing group
+    /// or converts a classic one.
     fn group_for_heartbeat<'a>(
         &'a self,
         env: &Environment<'_>,
@@ -271,7 +275,7 @@ impl GroupCoordinator {
         self.consumer.overrides.get(group_id).cloned().unwrap_or_default()
     }
 
-    /// A member leaves: for good, or (a static one) for a while.
+    /// Handles a heartbeat with which a member leaves, permanently or, if it is static, temporarily.
     fn leave(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
@@ -300,7 +304,7 @@ impl GroupCoordinator {
         Ok((output, reply))
     }
 
-    /// Removes members. The group becomes a classic one if that leaves only classic members, and may.
+    /// Removes members. Downgrades the group if only classic members remain and the config allows it.
     pub(super) fn remove_consumer_members(&mut self, group_id: &str, member_ids: &[Rc<str>]) -> Output {
         let Ok(group) = self.consumer_group(group_id) else { return Output::default() };
         if member_ids.is_empty() {
@@ -332,12 +336,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// Applies a record of a consumer group. One for a name that a classic group has by now changes that group only by being the
-    /// tombstone that ends its predecessor ([`ClassicGroup::replaces`](crate::classic::ClassicGroup)).
+    /// Applies a consumer group record. If a classic group that is not simple has the id, the record is
+    /// ignored, except that the group tombstone clears
+    /// [`ClassicGroup::replaces`](crate::classic::ClassicGroup).
     pub(crate) fn replay_consumer_group(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group_id(record) else { return };
         if let Some(Group::Classic(classic)) = self.groups.get(group_id) {
-            // A group that only holds offsets gives way.
+            // A simple group, which only holds offsets, is replaced.
             if !classic.is_simple() || classic.replaces.is_some() || record.is_tombstone() {
                 if matches!(record, GroupRecord::ConsumerGroupMetadata(_, None)) {
                     let _ = self.classic_operation(group_id, |operation, _| operation.group.replaces = None);
@@ -349,7 +354,7 @@ impl GroupCoordinator {
         if matches!(self.groups.get(group_id), Some(Group::Streams(_) | Group::Share(_)))
             && !record.is_tombstone()
         {
-            // Compaction has removed its tombstone.
+            // Compaction has removed the old group's tombstone.
             self.groups.remove(group_id);
         }
         let still_exists = self.groups.update(group_id, |group| match group {
@@ -387,7 +392,7 @@ impl GroupCoordinator {
         Output::default()
     }
 
-    /// Sets the timers that the group's members should have and have not.
+    /// Starts any session and rebalance timers that the group's members lack.
     fn start_missing_timers(&mut self, group_id: &Rc<str>) {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return };
         let session_timeout_ms = self.group_overrides(group_id).session_timeout_ms(&self.config);
@@ -407,7 +412,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// A timer of a consumer group is due.
+    /// Handles an expired consumer group timer.
     pub(crate) fn consumer_group_timer(&mut self, timer: Timer) -> Output {
         let (group_id, member_id, reason) = match timer {
             Timer::ConsumerDowngraded(group_id) => {
@@ -441,7 +446,8 @@ impl GroupCoordinator {
         self.remove_consumer_members(&group_id, &[member_id])
     }
 
-    /// Records of consumer groups could not be appended; the answers have been turned into errors already.
+    /// Restores timers and forces a topic check after a failed append. The caller has already failed the
+    /// replies.
     pub(crate) fn consumer_append_refused(
         &mut self,
         records: &[GroupRecord<'static>],
@@ -457,12 +463,12 @@ impl GroupCoordinator {
     }
 }
 
-/// Whether a consumer group may take the place of the classic group without more ado.
+/// Whether a consumer group can replace the classic group without migrating members.
 fn can_be_replaced(classic: &ClassicGroup) -> bool {
     classic.is_empty()
 }
 
-/// The group that a record of a consumer group is about.
+/// The group id of a consumer group record; `None` for other records.
 fn group_id<'a>(record: &'a GroupRecord<'_>) -> Option<&'a str> {
     Some(match record {
         GroupRecord::ConsumerGroupMetadata(key, _) => &key.group_id,

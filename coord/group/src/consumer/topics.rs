@@ -1,4 +1,4 @@
-//! What group coordinators know of the cluster's topics.
+//! The group coordinator's view of the cluster's topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,20 +9,19 @@ use storage::data_dir::FormatVersion;
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-/// One topic, as far as groups care.
+/// The topic metadata that groups depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicView {
-    /// The topic's id.
     pub id: Uuid,
-    /// The number of its partitions.
     pub partition_count: usize,
-    /// For each partition the racks of its replicas, ascending. Empty if no broker has a rack.
+    /// The sorted racks of each partition's replicas. Empty if no broker has a rack.
     pub racks: Vec<Vec<Arc<str>>>,
-    /// Whether it overrides any config. An auto-created topic does not.
+    /// Whether the topic overrides any config. An auto-created topic does not.
     pub has_configs: bool,
 }
 
-/// The topics of a metadata image. The shell makes one for each image and shares it between all coordinators of a shard.
+/// The topics of a metadata image. The shell builds one view per image and shares it among the coordinators
+/// of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicsView {
     version: i64,
@@ -39,20 +38,20 @@ impl Default for TopicsView {
 }
 
 impl TopicsView {
-    /// The view of these topics, as of this version: a number that grows with each change.
+    /// Creates a view. `version` must increase with each metadata change.
     pub fn new(version: i64, topics: impl IntoIterator<Item = (Arc<str>, TopicView)>) -> Self {
         let topics: BTreeMap<_, _> = topics.into_iter().collect();
         let names = topics.iter().map(|(name, topic)| (topic.id, name.clone())).collect();
         TopicsView { version, topics, names, deleted: AHashSet::new(), format_version: FormatVersion::V1 }
     }
 
-    /// The same view, with the ids of the topics whose deletion the metadata has recorded.
+    /// Sets the ids of the topics whose deletion the metadata has recorded.
     #[must_use]
     pub fn with_deleted(self, topic_ids: impl Iterator<Item = Uuid>) -> Self {
         TopicsView { deleted: topic_ids.collect(), ..self }
     }
 
-    /// The same view, with the cluster's format version.
+    /// Sets the cluster's format version.
     #[must_use]
     pub fn with_format_version(self, format_version: FormatVersion) -> Self {
         TopicsView { format_version, ..self }
@@ -101,7 +100,6 @@ impl TopicsView {
         self.version
     }
 
-    /// A topic by its name.
     pub fn topic(&self, name: &str) -> Option<&TopicView> {
         self.topics.get(name)
     }
@@ -111,12 +109,12 @@ impl TopicsView {
         self.names.get(&id)
     }
 
-    /// All topics in the order of their names.
+    /// All topics, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &TopicView)> {
         self.topics.iter()
     }
 
-    /// The names of the topics that are not the same in both views: created, deleted, created again, with other partitions or racks.
+    /// The names of the topics that were created, deleted, recreated or modified since `before`.
     pub fn changed_since(&self, before: &TopicsView) -> Vec<Arc<str>> {
         let mut changed = Vec::new();
         let (mut old, mut new) = (before.topics.iter().peekable(), self.topics.iter().peekable());
@@ -134,8 +132,9 @@ impl TopicsView {
         }
     }
 
-    /// Kafka's hash of topics that a group has subscribed to; 0 if none of them exists. It changes when a topic appears or disappears,
-    /// gets another id, other partitions or other racks. (`Utils.computeTopicHash` and `Utils.computeGroupHash` of the group coordinator.)
+    /// The metadata hash of the given topics, or 0 if none exists. It changes when a topic is created or
+    /// deleted, or its id, partition count or racks change. Matches Kafka's `Utils.computeTopicHash` and
+    /// `Utils.computeGroupHash`.
     pub fn metadata_hash<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> i64 {
         let mut existing: Vec<_> =
             names.into_iter().filter_map(|name| Some((name, self.topic(name)?))).collect();
@@ -152,7 +151,7 @@ impl TopicsView {
     }
 }
 
-/// First of the hashed bytes of a topic: the version of this form.
+/// The first hashed byte of a topic, which is the version of the hash format.
 const TOPIC_HASH_MAGIC: u8 = 0;
 
 fn topic_hash(name: &str, topic: &TopicView) -> i64 {
@@ -173,7 +172,7 @@ fn topic_hash(name: &str, topic: &TopicView) -> i64 {
     XxHash3_64::oneshot(&bytes) as i64
 }
 
-/// A string as hash4j hashes it: UTF-16, then its length.
+/// Appends a string as hash4j encodes it: UTF-16 code units, then their count.
 fn put_string(bytes: &mut Vec<u8>, text: &str) {
     let before = bytes.len();
     text.encode_utf16().for_each(|unit| bytes.extend(unit.to_le_bytes()));

@@ -19,14 +19,14 @@ use crate::coordinator::GroupCoordinator;
 use crate::either::Group;
 use crate::record::GroupRecord;
 
-/// First version of OffsetCommit whose clients know GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-848).
+/// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-848).
 const KNOWS_GROUP_ID_NOT_FOUND_FROM: i16 = 9;
-/// Records for which room is reserved before the partitions of a commit have been admitted.
+/// The maximum number of records to preallocate before a commit's partitions have been admitted.
 const RECORDS_RESERVED_MAX: usize = 1_024;
 
 impl GroupCoordinator {
-    /// OffsetCommit, versions 2-10. That the topics exist is for the caller to check, who also fills in their ids: offsets remember
-    /// them, so that a later topic of the same name does not inherit them.
+    /// Handles OffsetCommit, versions 2-10. The caller must check that the topics exist and fill in their
+    /// ids. The ids are stored with the offsets, so that a recreated topic does not inherit them.
     pub fn offset_commit(
         &mut self,
         context: &RequestContext<'_>,
@@ -107,14 +107,14 @@ impl GroupCoordinator {
                 api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM,
                 partitions,
             ),
-            // Somebody who only keeps offsets here, or an administrator: the group comes to be with the record.
+            // A simple consumer or an admin client. Replaying the record creates the group.
             None if generation_or_epoch < 0 => Ok(()),
             None if api_version >= KNOWS_GROUP_ID_NOT_FOUND_FROM => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         }
     }
 
-    /// A commit is a sign of life.
+    /// Treats a commit from a classic member as a heartbeat.
     fn keep_committer(&mut self, group_id: &str, member_id: &str) {
         match self.groups.get(group_id) {
             Some(Group::Classic(group))
@@ -132,7 +132,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The record of a committed offset. `expire_timestamp` is -1 if the commit does not say when it expires.
+    /// Validates one partition's commit and builds its record. `expire_timestamp` is -1 if the request has no
+    /// retention time.
     pub(super) fn commit_record<'a>(
         &self,
         claim: &mut CommitClaim<'a>,
@@ -178,14 +179,15 @@ impl GroupCoordinator {
         self.offsets.set(&key.group, &key.topic, key.partition, OffsetAndMetadata::from(value));
     }
 
-    /// A group was removed. Its offsets survive a conversion, and need a group in order to expire.
+    /// Creates a simple group if a removed group still has offsets. They survive a conversion, and expire
+    /// only if they have a group.
     pub(crate) fn keep_offsets_of(&mut self, group_id: &str) {
         if self.offsets.group(group_id).is_some() {
             self.found_group(group_id);
         }
     }
 
-    /// Whoever commits offsets under a name that no group has founds one.
+    /// Creates a simple group unless a group with this id exists.
     pub(crate) fn found_group(&mut self, group_id: &str) {
         if !self.groups.contains_key(group_id) {
             let group_id: Rc<str> = group_id.into();
@@ -194,7 +196,7 @@ impl GroupCoordinator {
     }
 }
 
-/// What a commit says of one partition.
+/// One partition's entry in an OffsetCommit or TxnOffsetCommit.
 pub(super) struct PartitionCommit<'a> {
     pub topic: &'a str,
     pub topic_id: Uuid,

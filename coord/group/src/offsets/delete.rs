@@ -1,4 +1,4 @@
-//! OffsetDelete, and what becomes of the offsets of deleted topics.
+//! OffsetDelete, and cleanup of the offsets of deleted topics.
 
 use std::rc::Rc;
 
@@ -14,10 +14,9 @@ use crate::coordinator::GroupCoordinator;
 use crate::record::GroupRecord;
 use crate::timers::Timer;
 
-/// How long after the last batch of tombstones it is looked whether all were appended, in ms.
+/// The delay after the last batch of tombstones before checking that all were appended.
 const RECHECK_MS: i64 = 10_000;
 
-/// The record that removes an offset.
 pub(crate) fn offset_tombstone(group_id: &str, topic: &str, partition: i32) -> GroupRecord<'static> {
     let key =
         OffsetCommitKey { group: group_id.to_owned().into(), topic: topic.to_owned().into(), partition };
@@ -25,7 +24,7 @@ pub(crate) fn offset_tombstone(group_id: &str, topic: &str, partition: i32) -> G
 }
 
 impl GroupCoordinator {
-    /// OffsetDelete, version 0. That the topics exist is for the caller to check.
+    /// Handles OffsetDelete, version 0. The caller must check that the topics exist.
     pub fn offset_delete(
         &mut self,
         context: &RequestContext<'_>,
@@ -76,12 +75,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// Forgets the committed offsets of topics that were deleted: some at once, the rest in later ticks. Offsets that are committed
-    /// meanwhile, to new topics of the same names, stay.
+    /// Removes the offsets of deleted topics: one batch immediately, the rest in later ticks. Offsets that
+    /// are committed to recreated topics in the meantime are kept.
     pub fn topics_deleted(&mut self, topics: &[&str]) -> Output {
         let mut keys = keys_of(self.offsets.groups(), topics);
         keys.append(&mut keys_of(self.pending.groups(), topics));
-        // A tombstone removes the committed offset and all pending ones, so none of them may belong to another topic.
+        // A tombstone removes the committed offset and all pending ones, so none of them may belong to
+        // another topic.
         keys.retain(|(group_id, topic, partition)| {
             let committed = self.offsets.get(group_id, topic, *partition);
             let mut offsets = committed.into_iter().chain(self.pending.get(group_id, topic, *partition));
@@ -91,12 +91,13 @@ impl GroupCoordinator {
         self.forget_deleted_topics()
     }
 
-    /// Whether an offset is committed, or about to be.
+    /// Whether the partition has a committed or pending offset.
     fn has_offset(&self, group_id: &str, topic: &str, partition: i32) -> bool {
         self.offsets.get(group_id, topic, partition).is_some() || self.pending.has(group_id, topic, partition)
     }
 
-    /// The next batch of tombstones for offsets of deleted topics. They are crossed out when they are replayed.
+    /// Returns the next batch of tombstones for offsets of deleted topics. Offsets stay queued until their
+    /// tombstones are replayed.
     pub(crate) fn forget_deleted_topics(&mut self) -> Output {
         let mut output = Output::default();
         let mut budget = BatchBudget::default();
@@ -115,7 +116,7 @@ impl GroupCoordinator {
     }
 }
 
-/// The keys of the groups' offsets of these topics.
+/// The keys of all offsets that `groups` have for `topics`.
 fn keys_of<'a, V: 'a>(
     groups: impl Iterator<Item = (&'a Rc<str>, &'a GroupOffsets<V>)>,
     topics: &[&str],

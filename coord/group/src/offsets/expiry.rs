@@ -1,4 +1,4 @@
-//! Offsets that nobody needs any more, and groups that have nothing left (KIP-211).
+//! Expiration of offsets and empty groups (KIP-211).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,22 +18,23 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::offsets::expiry";
 
-/// Offsets looked at in one tick; a group counts as one more.
+/// The number of offsets after which a scan yields until the next tick. The expiry scan counts each group as
+/// one more.
 pub(super) const LOOKED_AT_PER_TICK: usize = 20_000;
 
-/// Removals that take more than one tick.
+/// The progress of cleanup work that spans several ticks.
 #[derive(Debug, Default)]
 pub(crate) struct Cleanup {
-    /// Where the search for expired offsets goes on.
+    /// The group at which the expiry scan resumes.
     next_groups: Option<Bound<Rc<str>>>,
-    /// Where the scan of topic ids continues.
+    /// The group at which the topic id scan resumes.
     pub(super) next_topic_id_groups: Option<Bound<Rc<str>>>,
     /// Offsets of deleted topics that remain to be removed.
     pub(super) deleted: BTreeSet<OffsetKey>,
 }
 
 impl Cleanup {
-    /// Crosses out an offset that was removed, or committed anew.
+    /// Dequeues an offset that has been removed or committed again.
     pub(super) fn settled(&mut self, group_id: &str, topic: &str, partition: i32) {
         if !self.deleted.is_empty() {
             self.deleted.remove(&(group_id.into(), topic.into(), partition));
@@ -41,16 +42,16 @@ impl Cleanup {
     }
 }
 
-/// From when on an offset's retention counts.
+/// The start of an offset's retention period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RetentionSince {
-    /// From the time when the group lost its last member.
+    /// The time at which the group became empty.
     Empty(WallClockMs),
-    /// The same, or from a later commit.
+    /// The time at which the group became empty, or the commit time if that is later.
     EmptyOrCommit(WallClockMs),
-    /// From the commit.
+    /// The commit time.
     Commit,
-    /// Never: members need it, or may.
+    /// The offset does not expire, because members may need it.
     Never,
 }
 
@@ -69,12 +70,12 @@ impl RetentionSince {
 
     fn of_classic(group: &ClassicGroup) -> Self {
         match group.state() {
-            // A simple group: nobody can tell whether somebody needs it.
+            // A simple group has no membership that would show whether an offset is in use.
             _ if group.protocol_type().is_none() => RetentionSince::Commit,
             ClassicGroupState::Empty => {
                 group.state_timestamp_ms().map_or(RetentionSince::Commit, RetentionSince::Empty)
             }
-            // With members, topics that nobody has subscribed to any more, if that is known.
+            // If the subscriptions are known, offsets of unsubscribed topics expire.
             ClassicGroupState::Stable
                 if group.uses_consumer_group_protocol() && group.knows_subscribed_topics() =>
             {
@@ -97,7 +98,7 @@ impl RetentionSince {
 }
 
 impl GroupCoordinator {
-    /// Looks for expired offsets and groups without content: some groups in each tick, all of them in each round.
+    /// Removes expired offsets and unused groups. A full scan may span several ticks.
     pub(crate) fn expire_offsets(&mut self) -> Output {
         let mut output = Output::default();
         let mut budget = BatchBudget::default();
@@ -170,11 +171,11 @@ impl GroupCoordinator {
     }
 }
 
-/// How far the search came with a group.
+/// The result of scanning one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// All of it was looked at.
+    /// The whole group was scanned.
     Done,
-    /// The batch is full; more may have expired.
+    /// The batch is full, and the group may have more expired offsets.
     Full,
 }

@@ -1,4 +1,4 @@
-//! OffsetFetch.
+//! The OffsetFetch handler.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,12 @@ use crate::coordinator::GroupCoordinator;
 use crate::either::Group;
 
 impl GroupCoordinator {
-    /// Answers OffsetFetch for one group, in the form that requests have since version 8. Topics `None` means all that have offsets.
-    /// A partition without offset gets -1 and no error; so does every partition of a group that does not exist.
+    /// Handles OffsetFetch for one group, in the request format of version 8 and later. If `topics` is
+    /// `None`, returns all offsets. A partition without an offset gets -1 and no error, even if the group
+    /// does not exist.
     ///
-    /// With `require_stable` nobody is told an offset that an open transaction is about to change (KIP-447).
+    /// With `require_stable`, a partition with a pending transactional offset gets UNSTABLE_OFFSET_COMMIT
+    /// (KIP-447).
     pub fn offset_fetch(
         &self,
         request: &OffsetFetchRequestGroup<'_>,
@@ -81,7 +83,7 @@ impl GroupCoordinator {
         OffsetFetchResponseGroup { group_id, topics, ..OffsetFetchResponseGroup::default() }
     }
 
-    /// The group's partitions whose offset is committed, or pending.
+    /// The group's partitions that have a committed or pending offset.
     pub(crate) fn partitions_with_offsets(&self, group_id: &str) -> BTreeMap<&str, BTreeSet<i32>> {
         let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
         for (topic, partitions) in self.offsets.group(group_id).into_iter().flatten() {
@@ -94,7 +96,7 @@ impl GroupCoordinator {
     }
 }
 
-/// The answer for a group whose offsets cannot be told at all.
+/// Builds a group-level error response.
 pub fn fetch_error(group_id: &str, code: ErrorCode) -> OffsetFetchResponseGroup<'static> {
     OffsetFetchResponseGroup {
         group_id: group_id.to_owned().into(),

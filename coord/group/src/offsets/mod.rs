@@ -2,14 +2,14 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`store`] | [`Offsets`]: what is committed, by group, topic and partition |
+//! | [`store`] | [`Offsets`]: committed offsets by group, topic and partition |
 //! | `commit` | OffsetCommit, and replay of its records |
 //! | `fetch` | OffsetFetch |
 //! | [`pending`] | offsets of open transactions |
 //! | `txn_commit` | TxnOffsetCommit, and replay of its records and of the markers that end transactions |
-//! | `delete` | OffsetDelete, and what becomes of the offsets of deleted topics |
-//! | `topic_ids` | which topic an offset belongs to |
-//! | [`expiry`] | offsets that nobody needs any more (KIP-211) |
+//! | `delete` | OffsetDelete, and cleanup of the offsets of deleted topics |
+//! | `topic_ids` | the association of offsets with topic ids |
+//! | [`expiry`] | offset expiration (KIP-211) |
 
 mod commit;
 mod delete;
@@ -28,7 +28,7 @@ pub use store::{OffsetAndMetadata, Offsets};
 pub(super) use delete::offset_tombstone;
 pub(super) use expiry::Cleanup;
 
-/// The size of one batch of cleanup records: well below the largest batch of any topic config.
+/// The maximum size of a batch of cleanup records, well below the topic's batch size limit.
 const CLEANUP_BATCH_BYTES: usize = 256 << 10;
 
 /// Limits the size of one batch of cleanup records.
@@ -38,12 +38,12 @@ struct BatchBudget {
 }
 
 impl BatchBudget {
-    /// Counts one more tombstone; returns whether there is room for it.
+    /// Charges one tombstone, and returns whether it fits.
     fn take(&mut self, group_id: &str, topic: &str) -> bool {
         self.take_bytes(group_id.len() + topic.len())
     }
 
-    /// Counts a record with `bytes` of content; returns whether there is room for it. There is always room for the first.
+    /// Charges a record with `bytes` of content, and returns whether it fits. The first record always fits.
     fn take_bytes(&mut self, bytes: usize) -> bool {
         let is_first = self.bytes == 0;
         self.bytes += bytes + 32;

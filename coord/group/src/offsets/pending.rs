@@ -1,7 +1,9 @@
-//! Offsets of open transactions (KIP-98): they are committed, or forgotten, when the transaction's marker is replayed.
+//! Pending offsets of open transactions (KIP-98), which are committed or discarded when the transaction's
+//! marker is replayed.
 //!
-//! Of several offsets for one partition the last one in the log wins, whichever marker comes first, and a commit without a transaction may lie between them.
-//! So they are kept in the order of their records, and an offset that is committed takes away all that lie before it.
+//! For each partition, the last offset in the log wins regardless of marker order, and non-transactional
+//! commits may be interleaved. Pending offsets are therefore kept in log order, and committing an offset
+//! discards all earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,7 +11,8 @@ use std::rc::Rc;
 use super::store::{ByPartition, Footprint, GroupOffsets, OffsetAndMetadata, OffsetKey};
 use crate::memory;
 
-/// What open transactions would commit for one partition, in the order of their records, by producer id. Each has one at most, and there is one at least.
+/// The pending offsets of one partition with their producer ids, in log order. Never empty, with at most one
+/// entry per producer.
 pub type PendingForPartition = Vec<(i64, OffsetAndMetadata)>;
 
 impl Footprint for PendingForPartition {
@@ -22,12 +25,12 @@ impl Footprint for PendingForPartition {
 #[derive(Debug, Default)]
 pub struct PendingOffsets {
     offsets: ByPartition<PendingForPartition>,
-    /// The same by producer id.
+    /// The keys of `offsets`, indexed by producer id.
     producers: BTreeMap<i64, BTreeSet<OffsetKey>>,
 }
 
 impl PendingOffsets {
-    /// Their estimated size.
+    /// The estimated size of all pending offsets.
     pub(crate) fn bytes(&self) -> usize {
         self.offsets.bytes()
     }
@@ -37,17 +40,17 @@ impl PendingOffsets {
         self.offsets.group_bytes(group_id)
     }
 
-    /// Those of a group, if it has any.
+    /// The group's pending offsets, if any.
     pub fn group(&self, group_id: &str) -> Option<&GroupOffsets<PendingForPartition>> {
         self.offsets.group(group_id)
     }
 
-    /// All groups that have some.
+    /// All groups that have pending offsets.
     pub fn groups(&self) -> impl Iterator<Item = (&Rc<str>, &GroupOffsets<PendingForPartition>)> {
         self.offsets.groups()
     }
 
-    /// Whether an open transaction is about to change the offset.
+    /// Whether the partition has a pending offset.
     pub fn has(&self, group_id: &str, topic: &str, partition: i32) -> bool {
         self.offsets.get(group_id, topic, partition).is_some()
     }
@@ -62,7 +65,7 @@ impl PendingOffsets {
         self.offsets.get(group_id, topic, partition).into_iter().flatten().map(|(_, offset)| offset)
     }
 
-    /// A transaction has an offset for a partition, in place of an earlier one of its own.
+    /// Adds a pending offset, replacing the producer's earlier one for the partition.
     pub(super) fn add(&mut self, producer_id: i64, key: OffsetKey, offset: OffsetAndMetadata) {
         let (group_id, topic, partition) = &key;
         let mut pending = self.offsets.remove(group_id, topic, *partition).unwrap_or_default();
@@ -72,7 +75,7 @@ impl PendingOffsets {
         self.producers.entry(producer_id).or_default().insert(key);
     }
 
-    /// A record without a transaction has changed the offset, or removed it: nothing before it counts any more.
+    /// Discards a partition's pending offsets after a non-transactional commit or a tombstone.
     pub(super) fn supersede(&mut self, group_id: &str, topic: &str, partition: i32) {
         let superseded = self.offsets.remove(group_id, topic, partition).unwrap_or_default();
         for (producer_id, _) in superseded {
@@ -80,7 +83,7 @@ impl PendingOffsets {
         }
     }
 
-    /// The producer's transaction has ended: the offsets that it commits.
+    /// Completes the producer's transaction, and returns the offsets to commit (none on abort).
     pub(super) fn end(&mut self, producer_id: i64, is_commit: bool) -> Vec<(OffsetKey, OffsetAndMetadata)> {
         let mut committed = Vec::new();
         for key in self.producers.remove(&producer_id).unwrap_or_default() {

@@ -1,4 +1,4 @@
-//! What is committed.
+//! The in-memory store of committed offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,22 +10,23 @@ use uuid::Uuid;
 
 use crate::memory;
 
-/// The tagged field of `OffsetCommitValue` version 4 that holds the expiry time as an int64. Kafka does not have it: only its version 1 has an
-/// expiry time, and only version 4 a topic id.
+/// The tagged field of `OffsetCommitValue` version 4 that holds the expiry time as an int64. This is an
+/// extension: in Kafka, only version 1 has an expiry time, and only version 4 a topic id.
 const EXPIRE_TIMESTAMP_TAG: u32 = 10_000;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetAndMetadata {
-    /// The offset: the next one to be read.
+    /// The next offset to consume.
     pub offset: i64,
     /// Leader epoch of the last consumed record, or -1.
     pub leader_epoch: i32,
-    /// What the consumer stores with the offset.
+    /// Opaque metadata from the consumer.
     pub metadata: Box<str>,
-    /// When the offset was committed, in ms since the epoch.
+    /// The commit time, in ms since the Unix epoch.
     pub commit_timestamp_ms: i64,
-    /// When the offset expires, if the commit said so (versions 2-4 of OffsetCommit), in ms since the epoch.
+    /// The expiry time in ms since the Unix epoch, if the commit had a retention time (OffsetCommit versions
+    /// 2-4).
     pub expire_timestamp_ms: Option<i64>,
     /// Id of the topic; nil if the offset was stored without one.
     pub topic_id: Uuid,
@@ -48,7 +49,8 @@ impl From<&OffsetCommitValue<'_>> for OffsetAndMetadata {
 }
 
 impl OffsetAndMetadata {
-    /// The value of the offset's record. Before format version 3, an expiry time displaces the topic id and the leader epoch.
+    /// The value of the offset's record. Before format version 3, an expiry time displaces the topic id and
+    /// the leader epoch.
     pub(super) fn into_value(self, format: FormatVersion) -> OffsetCommitValue<'static> {
         let mut value = OffsetCommitValue {
             offset: self.offset,
@@ -70,7 +72,7 @@ impl OffsetAndMetadata {
         value
     }
 
-    /// Whether the offset belongs to a topic of the same name that was deleted since.
+    /// Whether the offset belongs to a different topic with the same name. False if either id is nil.
     pub fn is_of_another_topic(&self, topic_id: Uuid) -> bool {
         !topic_id.is_nil() && !self.topic_id.is_nil() && topic_id != self.topic_id
     }
@@ -88,16 +90,16 @@ impl Footprint for OffsetAndMetadata {
     }
 }
 
-/// Which offset: group, topic, partition.
+/// Group id, topic and partition.
 pub(super) type OffsetKey = (Rc<str>, Rc<str>, i32);
 
-/// What one group has, by topic and partition; no topic is without partitions.
+/// One group's entries by topic and partition. Inner maps are never empty.
 pub type GroupOffsets<V = OffsetAndMetadata> = BTreeMap<Rc<str>, BTreeMap<i32, V>>;
 
 /// The committed offsets of all groups.
 pub type Offsets = ByPartition<OffsetAndMetadata>;
 
-/// What groups have for single partitions; no group is without topics.
+/// A map keyed by group, topic and partition that tracks its size. Inner maps are never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ByPartition<V> {
     groups: BTreeMap<Rc<str>, GroupOffsets<V>>,
@@ -112,7 +114,7 @@ impl<V> Default for ByPartition<V> {
 }
 
 impl<V: Footprint> ByPartition<V> {
-    /// Their estimated size.
+    /// The estimated size of all entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -128,32 +130,30 @@ impl<V: Footprint> ByPartition<V> {
             .sum()
     }
 
-    /// How many there are.
+    /// The number of entries across all groups.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Those of a group, if it has any.
+    /// The group's entries, if any.
     pub fn group(&self, group_id: &str) -> Option<&GroupOffsets<V>> {
         self.groups.get(group_id)
     }
 
-    /// One of them.
     pub fn get(&self, group_id: &str, topic: &str, partition: i32) -> Option<&V> {
         self.groups.get(group_id)?.get(topic)?.get(&partition)
     }
 
-    /// All groups that have some.
+    /// All groups that have entries, ordered by id.
     pub fn groups(&self) -> impl Iterator<Item = (&Rc<str>, &GroupOffsets<V>)> {
         self.groups.iter()
     }
 
-    /// The same, from a group id on.
+    /// Like `groups`, but starts at `from`.
     pub(super) fn groups_from(
         &self,
         from: Bound<Rc<str>>,

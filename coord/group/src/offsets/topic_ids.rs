@@ -1,8 +1,9 @@
-//! Ties committed offsets to topic ids, so that a new topic does not inherit the offsets of a deleted one with the same name.
+//! Ties committed offsets to topic ids, so that a new topic does not inherit the offsets of a deleted one
+//! with the same name.
 //!
-//! OffsetFetch hides an offset whose topic id is not the current one. A scan, after each load and each expiry round, removes the offsets of
-//! topics whose deletion the metadata has recorded, and adds the id to offsets that were stored without one. An offset whose topic is merely
-//! unknown is kept.
+//! OffsetFetch hides an offset whose topic id is not the current one. A scan, after each load and each expiry
+//! round, removes the offsets of topics whose deletion the metadata has recorded, and adds the id to offsets
+//! that were stored without one. An offset whose topic is merely unknown is kept.
 
 use std::ops::Bound;
 use std::rc::Rc;
@@ -32,7 +33,7 @@ impl GroupCoordinator {
         !offset.is_of_another_topic(current) && !self.topics().is_deleted(offset.topic_id)
     }
 
-    /// Has the next tick start or continue the scan.
+    /// Schedules the scan to start or resume on the next tick.
     pub(crate) fn schedule_topic_id_scan(&mut self) {
         if !self.offsets.is_empty() {
             self.timers.schedule(Timer::TopicIds, self.now.monotonic);
@@ -50,7 +51,7 @@ impl GroupCoordinator {
         output
     }
 
-    /// Returns where the scan continues, unless it is complete.
+    /// Returns the position at which to resume, or `None` if the scan is complete.
     fn scan_groups(
         &self,
         from: Bound<Rc<str>>,

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets that are committed with a transaction (KIP-98, KIP-447); replay of its records, and of the markers that end transactions.
+//! TxnOffsetCommit (KIP-98, KIP-447), and replay of its records and of transaction markers.
 //!
 //! Source: `OffsetMetadataManager.commitTransactionalOffset`, `replayEndTransactionMarker`.
 
@@ -17,14 +17,14 @@ use crate::coordinator::GroupCoordinator;
 use crate::either::Group;
 use crate::record::GroupRecord;
 
-/// Since this version producers say which member of the group they are (KIP-447).
+/// The first version in which producers send the consumer's member id and generation (KIP-447).
 const NAMES_MEMBER_FROM: i16 = 3;
-/// Since this version producers know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
+/// The first version that supports STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND (KIP-1319).
 const KNOWS_MEMBER_EPOCHS_FROM: i16 = 6;
 
 impl GroupCoordinator {
-    /// TxnOffsetCommit, versions 0-6. That the topics exist, and that the transaction's coordinator knows of the group's partition, is for the caller to
-    /// check.
+    /// Handles TxnOffsetCommit, versions 0-6. The caller must check that the topics exist and that the
+    /// group's partition has been added to the transaction.
     pub fn txn_offset_commit(
         &mut self,
         context: &RequestContext<'_>,
@@ -90,7 +90,7 @@ impl GroupCoordinator {
             Some(Group::Streams(group)) => {
                 group.validate_offset_commit(member_id, generation_or_epoch, true, partitions)
             }
-            // Somebody who only keeps offsets here.
+            // A simple consumer, which uses the group only to store offsets.
             None if generation_or_epoch < 0 => Ok(()),
             None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         }
@@ -106,7 +106,7 @@ impl GroupCoordinator {
         self.pending.add(producer_id, key, OffsetAndMetadata::from(value));
     }
 
-    /// A transaction has ended: its offsets are committed or forgotten, whatever their groups do at present.
+    /// Commits or discards a transaction's pending offsets, regardless of the state of their groups.
     pub(crate) fn end_pending_offsets(&mut self, producer_id: i64, is_commit: bool) {
         for ((group_id, topic, partition), offset) in self.pending.end(producer_id, is_commit) {
             self.found_group(&group_id);
@@ -115,7 +115,7 @@ impl GroupCoordinator {
     }
 }
 
-/// The answer for a topic; `commit` says what becomes of each partition.
+/// Builds a topic's response by calling `commit` for each partition.
 fn respond<'a>(
     topic: &'a TxnOffsetCommitRequestTopic<'_>,
     mut commit: impl FnMut(&PartitionCommit<'a>) -> Result<(), ErrorCode>,

@@ -17,11 +17,11 @@ use crate::{GroupCoordinator, GroupReply, Output, RequestContext};
 
 /// The records of one reset must fit in a batch of the default `max.message.bytes`.
 const RESET_BYTES_MAX: usize = 1_000_000;
-/// One of them, without the group id.
+/// The size of one reset record, excluding the group id.
 const RESET_RECORD_BYTES: usize = 68;
 
 impl GroupCoordinator {
-    /// A share group with its members.
+    /// Describes a share group and its members.
     ///
     /// # Errors
     /// GROUP_ID_NOT_FOUND.
@@ -60,7 +60,8 @@ impl GroupCoordinator {
         })
     }
 
-    /// Sets start offsets and forgets all deliveries of those partitions. Creates a missing group.
+    /// Sets the start offsets of partitions and discards their delivery state. Creates the group if it does
+    /// not exist.
     pub fn alter_share_offsets(
         &mut self,
         context: &RequestContext<'_>,
@@ -74,7 +75,7 @@ impl GroupCoordinator {
                 .extend((!self.groups.contains_key(group_id)).then(|| group_record(group_id, Some((1, 0)))));
             let token = self.new_share_token();
             let state = |start| ShareState { token, leader_epoch: -1, records: Ranges::new(start) };
-            // As in Kafka, the partitions that a topic's first reset leaves out count as added.
+            // As in Kafka, partitions that a topic's first reset omits are treated as newly added.
             let first_added = |topic_id| self.share.first_added(group_id, topic_id).unwrap_or(0);
             records.extend(
                 offsets
@@ -109,7 +110,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Deletes an empty group's state of some topics.
+    /// Deletes the share state of `topics`. The group must be empty.
     pub fn delete_share_offsets(
         &mut self,
         context: &RequestContext<'_>,

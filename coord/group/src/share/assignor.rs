@@ -1,4 +1,4 @@
-//! The assignor `simple`: sticky, and every partition gets ceil(members / partitions) members.
+//! The `simple` assignor. It is sticky, and assigns each partition to ceil(members / partitions) members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ pub(super) fn assign(members: &[(&BTreeSet<String>, &Partitions)], topics: &Topi
     assigned.into_iter().map(Partitions::new).collect()
 }
 
-/// Turns the previous members of each partition into the new ones.
+/// Computes the new members of each partition from its previous members.
 fn balance(mut sharers: Vec<Vec<usize>>, members: usize) -> Vec<Vec<usize>> {
     let each = members.div_ceil(sharers.len().max(1));
     let (quota, mut extras) = (each * sharers.len() / members, each * sharers.len() % members);

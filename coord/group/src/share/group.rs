@@ -15,7 +15,7 @@ use crate::consumer::partitions::Partitions;
 use crate::consumer::refusal::Refusal;
 use crate::{Group, GroupCoordinator, GroupRecord, memory};
 
-/// What a member has said about itself.
+/// The metadata and subscribed topics from a member's heartbeats.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub rack_id: Option<String>,
@@ -46,7 +46,8 @@ impl Member {
     }
 }
 
-/// The target assignment. It is not stored: members revoke nothing, so a new coordinator computes another one.
+/// The target assignment. It is not stored: members revoke nothing, so a new coordinator computes another
+/// one.
 #[derive(Debug)]
 pub(super) struct Target {
     pub epoch: i32,
@@ -67,12 +68,12 @@ pub struct ShareGroup {
 }
 
 impl ShareGroup {
-    /// Whether it has no members.
+    /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Kafka's name of its state.
+    /// Kafka's name of the group's state.
     pub fn state_name(&self) -> &'static str {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
@@ -92,7 +93,7 @@ impl ShareGroup {
             .inspect(|member| self.member_bytes -= member.bytes(group_id, member_id))
     }
 
-    /// A compacted log may have a member's records in any order.
+    /// Updates a member, creating it if necessary: a compacted log may have a member's records in any order.
     fn update_member(&mut self, group_id: &str, member_id: &str, change: impl FnOnce(&mut Member)) {
         let mut member = self.remove_member(group_id, member_id).unwrap_or_default();
         change(&mut member);
@@ -182,7 +183,7 @@ pub(super) fn assignment_record(
     GroupRecord::ShareGroupCurrentMemberAssignment(key, value)
 }
 
-/// The group of a record about membership.
+/// The group id of a share group membership record; `None` for other records.
 pub(super) fn group_id<'a>(record: &'a GroupRecord<'_>) -> Option<&'a str> {
     match record {
         GroupRecord::ShareGroupMetadata(key, _) => Some(&key.group_id),
@@ -193,7 +194,7 @@ pub(super) fn group_id<'a>(record: &'a GroupRecord<'_>) -> Option<&'a str> {
 }
 
 impl GroupCoordinator {
-    /// The share group of this name, or `None` if the name is free.
+    /// Returns the share group, or `None` if the id is unused. Fails if the group has another type.
     pub(super) fn find_share_group(&self, group_id: &str) -> Result<Option<&ShareGroup>, Refusal> {
         match self.groups.get(group_id) {
             None => Ok(None),

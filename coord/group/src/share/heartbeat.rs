@@ -41,7 +41,7 @@ fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
 }
 
 impl GroupCoordinator {
-    /// ShareGroupHeartbeat, version 1.
+    /// Handles ShareGroupHeartbeat, version 1.
     pub fn share_group_heartbeat(
         &mut self,
         context: &RequestContext<'_>,
@@ -178,7 +178,8 @@ impl GroupCoordinator {
         ))
     }
 
-    /// Raises the group's epoch if the member or the topics have changed. Returns the target assignment, and the time until the member's next heartbeat.
+    /// Bumps the group epoch if the member or the topics have changed. Returns the target assignment and the
+    /// member's next heartbeat interval in ms.
     fn share_target(
         &self,
         group_id: &str,
@@ -248,7 +249,7 @@ impl GroupCoordinator {
             .schedule(Timer::ShareSession(group_id, member_id), self.now.monotonic + i64::from(timeout_ms));
     }
 
-    /// Gives a session to each member that has none.
+    /// Starts a session timer for each member that has none.
     pub(crate) fn start_share_sessions(&mut self, group_id: &Rc<str>) {
         let Some(Group::Share(group)) = self.groups.get(group_id) else { return };
         for member_id in group.members.keys().cloned().collect::<Vec<_>>() {
@@ -258,7 +259,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Undoes what a decision has changed in memory.
+    /// Rolls back a decision's in-memory changes after a failed append.
     pub(crate) fn share_append_refused(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group::group_id(record) else { return };
         if self.share_group(group_id).is_ok_and(|group| group.epoch == 0) {

@@ -1,12 +1,12 @@
 //! Share groups (KIP-932) in the group coordinator.
 //!
-//! - `group`: members, and their records;
-//! - `heartbeat`: joining, leaving and assignments; `assignor`: the assignor `simple`;
-//! - [`state`], [`ranges`]: the durable state of one share partition; `states`: those of a group;
+//! - `group`: members and their records;
+//! - `heartbeat`: joining, leaving and assignments; `assignor`: the `simple` assignor;
+//! - [`state`], [`ranges`]: the durable state of one share partition; `states`: the store of all such states;
 //! - `admin`: describing groups, and resetting or deleting their offsets.
 //!
-//! Kafka stores share partitions with a separate coordinator. Here they are in the group's own log, so that a reset or a deletion is one append, and a
-//! new group needs no initialization.
+//! Kafka stores share partitions with a separate coordinator. Here they are in the group's own log, so that a
+//! reset or a deletion is one append, and a new group needs no initialization.
 
 mod admin;
 mod assignor;

@@ -1,12 +1,12 @@
-//! A value for each offset of an interval, stored once per run of equal values.
+//! A run-length encoded map from offsets to values.
 
 use std::ops::Range;
 
-/// Offsets from the end on have the default value.
+/// A value for each offset of an interval. Offsets at or beyond the end have the default value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ranges<T> {
     start: i64,
-    /// The end and the value of each run. Ends ascend, and neighbors differ.
+    /// The exclusive end and the value of each run. Ends are ascending, and adjacent values differ.
     runs: Vec<(i64, T)>,
 }
 
@@ -21,17 +21,16 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
         self.start
     }
 
-    /// The offset after the last.
+    /// The exclusive end offset.
     pub fn end(&self) -> i64 {
         self.runs.last().map_or(self.start, |(end, _)| *end)
     }
 
-    /// The number of runs.
     pub fn run_count(&self) -> usize {
         self.runs.len()
     }
 
-    /// All runs.
+    /// The offset range and value of each run, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Range<i64>, T)> {
         self.within(self.start..i64::MAX)
     }
@@ -45,7 +44,8 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
         })
     }
 
-    /// Replaces the values of `range`, and extends the interval to its end. Offsets below the start are ignored.
+    /// Replaces the values of `range`, and extends the interval to its end. Offsets below the start are
+    /// ignored.
     pub fn update(&mut self, range: Range<i64>, mut change: impl FnMut(Range<i64>, T) -> T) {
         let mut from = range.start.max(self.start);
         if from >= range.end {
@@ -96,7 +96,7 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
         self.runs.partition_point(|(end, _)| *end <= offset)
     }
 
-    /// Makes a run begin at `offset`, and returns its position.
+    /// Ensures that a run starts at `offset`, and returns its index.
     fn split(&mut self, offset: i64) -> usize {
         let at = self.position(offset);
         let begin = at.checked_sub(1).map_or(self.start, |before| self.runs[before].0);

@@ -1,28 +1,29 @@
 //! The durable state of a share partition.
 //!
-//! A record's [`Progress`] only grows, and states merge by taking the maximum. Writes may therefore be repeated or reordered.
+//! A record's [`Progress`] only grows, and states merge by taking the maximum. Writes may therefore be
+//! repeated or reordered.
 
 use protocol::messages::share_log::{ShareStateValue, StateRange};
 
 use super::ranges::Ranges;
 
-/// Why a record is given up, numbered as it is stored.
+/// The reason for archiving a record. The discriminants are persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// By a consumer.
+    /// A consumer rejected the record.
     Rejected = 3,
-    /// Out of deliveries.
+    /// The record reached the delivery count limit.
     Exhausted = 5,
-    /// Older than the TTL.
+    /// The record is older than the TTL.
     Expired = 6,
 }
 
-/// How far a record is. Locks are not stored.
+/// The durable delivery state of a record. Acquisition locks are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
-    /// To be delivered, after this many failed deliveries.
+    /// Available for delivery, with the number of failed deliveries.
     Available(i16),
-    /// Waits for its dead letter, after this many deliveries.
+    /// Waiting to be written to the dead letter topic, with the delivery count.
     Archiving(i16, Cause),
     /// Accepted or archived.
     Finished,
@@ -35,7 +36,7 @@ impl Default for Progress {
 }
 
 impl Ranges<Progress> {
-    /// Adds the progress of `other`.
+    /// Merges `other` by taking the maximum progress of each record.
     pub fn merge(&mut self, other: &Self) {
         self.advance(other.start());
         for (range, progress) in other.iter().filter(|(_, progress)| *progress != Progress::default()) {
@@ -44,33 +45,34 @@ impl Ranges<Progress> {
         self.skip(Progress::Finished);
     }
 
-    /// How many records below `offset` are not finished.
+    /// The number of unfinished records below `offset`.
     pub fn unfinished_below(&self, offset: i64) -> i64 {
         let mut below = self.clone();
         below.truncate(offset);
         (offset - below.finished_count()).max(0)
     }
 
-    /// The start offset plus the finished records above it. The lag is the log's end minus this.
+    /// The start offset plus the number of finished records above it. The lag is the log end offset minus
+    /// this.
     pub fn finished_count(&self) -> i64 {
         let finished = self.iter().filter(|(_, progress)| *progress == Progress::Finished);
         self.start() + finished.map(|(range, _)| range.end - range.start).sum::<i64>()
     }
 }
 
-/// A whole state, or changes to one.
+/// The full state of a share partition, or a delta to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareState {
-    /// Fences writers: only the last load's token is accepted. 0 is none.
+    /// The fencing token. Only the token of the latest load may write; 0 means none.
     pub token: i64,
-    /// The epoch of the leader that loaded it; -1 after a reset.
+    /// The epoch of the leader that loaded the state; -1 after a reset.
     pub leader_epoch: i32,
-    /// From the start offset on.
+    /// The progress of the records from the start offset on.
     pub records: Ranges<Progress>,
 }
 
 impl ShareState {
-    /// Its stored form.
+    /// Converts the state to its record value.
     pub fn to_value(&self) -> ShareStateValue<'static> {
         let ranges = self.records.iter().map(|(range, progress)| {
             let (state, delivery_count) = match progress {
@@ -89,7 +91,7 @@ impl ShareState {
         }
     }
 
-    /// Reads the stored form. Records in an unknown state are delivered again.
+    /// Restores the state from its record value. Records in an unknown state are redelivered.
     pub fn from_value(value: &ShareStateValue<'_>) -> Self {
         let mut records = Ranges::new(value.start_offset.max(0));
         for range in &value.ranges {
@@ -105,18 +107,20 @@ impl ShareState {
     }
 }
 
-/// What a leader asks of the coordinator.
+/// A request from a partition leader to the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateRequest {
-    /// Returns the state with a new token. If another leader epoch than `checked_epoch` has written it, returns only that epoch, with token 0.
+    /// Returns the state with a new token. If it was written at a leader epoch other than `checked_epoch`,
+    /// returns only that epoch, with token 0.
     Load {
-        /// The leader's epoch, and the state of a share partition that has none.
+        /// The leader's epoch, and the initial state to use if none is stored.
         initial: ShareState,
         /// An earlier leader epoch, or the leader's own.
         checked_epoch: i32,
-        /// Where that epoch ends in the leader's log. An unclean election has replaced the records above it, so their state is dropped.
+        /// The end offset of `checked_epoch` in the leader's log. An unclean election has replaced any later
+        /// records, so their state is dropped.
         epoch_end: i64,
     },
-    /// Merges changes. Without any, it only checks the token.
+    /// Merges a delta. An empty delta only validates the token.
     Write(ShareState),
 }

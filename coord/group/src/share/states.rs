@@ -1,7 +1,8 @@
-//! The durable state of share partitions.
+//! The coordinator's store of share partition states.
 //!
-//! Each has two keys: a snapshot, and an update with all changes since then. So compaction keeps what is needed, and a fragmented state is not rewritten
-//! for each acknowledgement. A new snapshot is written once the updates together have cost as much as one.
+//! Each state has two keys: a snapshot, and a cumulative update with all later changes. Compaction therefore
+//! keeps everything needed, and a fragmented state is not rewritten for each acknowledgement. A new snapshot
+//! is written once the total size of the updates reaches that of a snapshot.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use crate::share::ranges::Ranges;
 use crate::share::state::{Progress, ShareState, StateRequest};
 use crate::{GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken};
 
-/// The estimated memory of a state, with room for [`FREE_RUNS`].
+/// The estimated size of a state, including [`INCLUDED_RUNS`] runs.
 pub(super) const STATE_BYTES: usize = 512;
 const FREE_RUNS: usize = 4;
 const RUN_BYTES: usize = 48;
@@ -28,9 +29,10 @@ struct Stored {
     state: ShareState,
     /// The changes since the snapshot.
     update: Ranges<Progress>,
-    /// The runs of all updates since the snapshot.
+    /// The total number of runs written in updates since the snapshot.
     written_runs: usize,
-    /// Partitions of the topic from this index on were added after the group began to consume it. They start at offset 0, so that no record is skipped.
+    /// Partitions of the topic from this index on were added after the group began to consume it. They start
+    /// at offset 0, so that no record is skipped.
     first_added: i32,
 }
 
@@ -48,12 +50,12 @@ pub struct ShareStates {
 }
 
 impl ShareStates {
-    /// The groups that have any.
+    /// The groups that have share partition state.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.groups.keys().map(|id| &**id)
     }
 
-    /// Those of one group.
+    /// The states of one group's share partitions.
     pub fn of_group(
         &self,
         group_id: &str,
@@ -65,7 +67,8 @@ impl ShareStates {
         self.groups.get(group_id)?.get(&id)
     }
 
-    /// All states of one group and topic have the same.
+    /// The index of the first partition added after the group began to consume the topic. All states of a
+    /// group and topic store the same value.
     pub(super) fn first_added(&self, group_id: &str, topic_id: Uuid) -> Option<i32> {
         let id = |index| TopicIdPartition::new(topic_id, PartitionId(index));
         Some(self.groups.get(group_id)?.range(id(0)..=id(i32::MAX)).next()?.1.first_added)
@@ -97,7 +100,7 @@ impl ShareStates {
     pub(crate) fn replay_update(&mut self, key: &ShareStateKey<'_>, value: Option<&ShareStateValue<'_>>) {
         let stored =
             self.groups.get_mut(&*key.group_id).and_then(|partitions| partitions.get_mut(&partition_of(key)));
-        // Compaction has removed the snapshot of an obsolete update.
+        // Skip the update if it is obsolete: compaction has removed its snapshot.
         let Some((stored, value)) =
             stored.zip(value).filter(|(stored, value)| stored.state.token == value.token)
         else {
@@ -146,7 +149,7 @@ impl GroupCoordinator {
         &self.share
     }
 
-    /// Serves a partition's leader.
+    /// Handles a load or write request from a partition leader.
     pub fn share_state(
         &mut self,
         (group_id, id): (&str, TopicIdPartition),
@@ -265,7 +268,7 @@ impl GroupCoordinator {
         records.push(group_record(group_id, None));
     }
 
-    /// The records that remove a group's state of deleted topics. Nothing else of a share group expires.
+    /// The tombstones of a group's state for deleted topics. No other share group state expires.
     pub(crate) fn obsolete_share_states(&self, group_id: &str) -> Vec<GroupRecord<'static>> {
         self.share.tombstones(group_id, |id| self.topics().is_deleted(id.topic_id))
     }

@@ -1,3 +1,4 @@
+//! Tests of share group membership and share partition state.
 use std::collections::BTreeSet;
 use std::rc::Rc;
 

@@ -1,7 +1,8 @@
 //! The sticky task assignor.
 //!
-//! Active task counts differ by at most one between members. Within that quota a task goes to its previous owner, else to a previous
-//! standby, else to a process that has its state on disk, else to the least loaded process. No process gets a task twice.
+//! Active task counts differ by at most one between members. Within that quota a task goes to its previous
+//! owner, else to a previous standby, else to a process that has its state on disk, else to the least loaded
+//! process. No process gets a task twice.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +13,11 @@ use super::tasks::{TaskId, Tasks};
 pub(super) struct AssignableMember<'a> {
     pub process_id: &'a str,
     pub previous: Rc<Tasks>,
-    /// The changelog offsets of its local state.
+    /// The changelog offsets of the member's local state.
     pub offsets: &'a [(TaskId, i64)],
 }
 
-/// Why a member should get a task, best first.
+/// A member's affinity to a task, strongest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     Active,
@@ -24,17 +25,18 @@ enum Claim {
     LocalState(Reverse<i64>),
 }
 
-/// A task during the assignment. Members and processes are indexes.
+/// The placement of one task during an assignment. Members and processes are identified by index.
 struct Slot {
     task: TaskId,
-    /// The active task and its standbys.
+    /// The number of copies to place: the active task plus its standbys.
     copies: usize,
     claims: Vec<(Claim, usize)>,
-    /// The members that get it. The first is active.
+    /// The assigned members. The first runs the active task.
     holders: Vec<usize>,
 }
 
-/// The targets of `members`, in their order. `tasks` has the number of standbys wanted for each task.
+/// Returns the target assignments in the order of `members`. `tasks` maps each task to its requested number
+/// of standbys.
 pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, usize>) -> Vec<Tasks> {
     if members.is_empty() {
         return Vec::new();
@@ -73,9 +75,9 @@ pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, u
 
 fn assign_active(slots: &mut [Slot], loads: &mut Loads) {
     let quota = slots.len() / loads.tasks.len();
-    // So many members get one task more.
+    // The number of members that get one extra task.
     let mut remainder = slots.len() % loads.tasks.len();
-    // By partition, so that a member over its quota keeps a part of every subtopology.
+    // Sort by partition, so that a member over its quota keeps a part of every subtopology.
     let mut by_partition: Vec<&mut Slot> = slots.iter_mut().collect();
     by_partition.sort_by_key(|slot| slot.task.partition);
     for pass in [Some(Claim::Active), Some(Claim::Standby), None] {
@@ -155,7 +157,7 @@ impl Process {
 
 /// Task counts, ordered so that placing a task takes logarithmic time.
 struct Loads {
-    /// By member.
+    /// The task count of each member.
     tasks: Vec<usize>,
     process_of: Vec<usize>,
     processes: Vec<Process>,

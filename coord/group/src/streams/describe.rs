@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe.
+//! The StreamsGroupDescribe handler.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! A streams group while a decision is made. Each step adds records and replays them into a copy of the group, which the next step sees.
-//! A decision without records copies nothing.
+//! The working copy of a streams group during a decision. Each step adds records and replays them into the
+//! copy, which the next step reads. A decision without records makes no copy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl<'a> Draft<'a> {
         self.push(records::current(self.group_id, member_id, Some(current)));
     }
 
-    /// The existing member that sends a heartbeat.
+    /// Looks up the member that sent the heartbeat, and validates its instance id.
     pub fn sender(&self, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<&Member, Refusal> {
         let member_id = &*request.member_id;
         match (self.group.members.get(member_id), request.instance_id.as_deref()) {
@@ -59,7 +59,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// An empty group takes the topology of a joining member. Otherwise it must be the group's, or of an older epoch.
+    /// Validates a joining member's topology. An empty group adopts it. Otherwise it must equal the group's
+    /// or have an older epoch.
     pub fn accept_topology(
         &mut self,
         topology: &streams_group_heartbeat::Topology<'_>,
@@ -122,7 +123,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Adds the sender or updates its metadata. Returns whether that calls for a new assignment.
+    /// Adds the sender or updates its metadata. Returns whether a new assignment is required.
     pub fn update_member(
         &mut self,
         context: &RequestContext<'_>,
@@ -137,7 +138,7 @@ impl<'a> Draft<'a> {
         let Some(before) = before else { return true };
         let has_moved = before.process_id != after.process_id;
         if has_moved && request.topology.is_some() {
-            // Its new process may hold some of its tasks, so they are granted anew.
+            // The member's new process may already hold some of its tasks, so they must be reconciled again.
             self.set_current(member_id, &CurrentAssignment::default());
         }
         has_moved
@@ -154,7 +155,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// A static member stops, and keeps its tasks until it returns or its session expires.
+    /// Marks a static member as temporarily departed. It keeps its tasks until it rejoins or its session
+    /// expires.
     pub fn leave_temporarily(&mut self, member_id: &str) {
         let assigned = self.group.members[member_id].current.assigned.clone();
         let current = CurrentAssignment {

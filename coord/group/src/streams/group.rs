@@ -1,7 +1,7 @@
 //! The stored state of a streams group.
 //!
-//! Each record sets the state of its own key only, and there is no index of task owners. Replay therefore gives the same group whichever
-//! superseded records compaction has removed.
+//! Each record sets the state of its own key only, and there is no index of task owners. Replay therefore
+//! gives the same group whichever superseded records compaction has removed.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,19 +15,20 @@ use super::tasks::{Tasks, tasks_of};
 use super::topology::Topology;
 use crate::record::GroupRecord;
 
-/// The epoch of a new group and of its empty assignment. Members that wait for the first assignment have it, because 0 means joining.
+/// The epoch of a new group and its empty assignment. Members use it until the first assignment, because
+/// epoch 0 means joining.
 const INITIAL_EPOCH: i32 = 1;
 /// The validated topology epoch while topics are missing or incorrectly partitioned.
 pub(super) const NOT_VALIDATED: i32 = -1;
 
-/// The group epoch, and what the assignment depends on besides members and topology.
+/// The group epoch, and the inputs of the assignment other than members and topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GroupMetadata {
     pub epoch: i32,
     pub metadata_hash: i64,
     pub validated_topology_epoch: i32,
     pub standby_replicas: usize,
-    /// When the last member left, while there is none.
+    /// When the last member left; `None` while the group has members.
     pub empty_since: Option<WallClockMs>,
 }
 
@@ -121,8 +122,8 @@ impl StreamsGroup {
         self.members.iter().find(|(_, member)| member.metadata.instance_id.as_deref() == Some(instance_id))
     }
 
-    /// Identifies the partitions by endpoint; 0 if there are no endpoints. Clients only echo it. Unlike a counter, a hash of the content
-    /// stays valid when the coordinator moves.
+    /// The version of the endpoint-to-partitions map; 0 if there are no endpoints. Clients only echo it. It
+    /// is a content hash, which unlike a counter stays valid when the coordinator moves.
     pub(super) fn endpoint_epoch(&self) -> i32 {
         match self.endpoint_hash {
             0 => 0,

@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat: a member joins, moves towards its target, or leaves. A rejected heartbeat changes nothing.
+//! The StreamsGroupHeartbeat handler, which adds, reconciles and removes members. A rejected heartbeat
+//! changes no state.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -30,7 +31,7 @@ use crate::memory::Growth;
 
 const LOGGER: &str = "coord::group::streams::heartbeat";
 
-/// An accepted heartbeat: its output, and its changes to what is not stored.
+/// The output of an accepted heartbeat, and its changes to transient state.
 struct Decision {
     output: Output,
     transient: Transient,
@@ -41,7 +42,7 @@ struct Decision {
 }
 
 impl GroupCoordinator {
-    /// StreamsGroupHeartbeat, versions 0-1.
+    /// Handles StreamsGroupHeartbeat, versions 0-1.
     pub fn streams_group_heartbeat(
         &mut self,
         context: &RequestContext<'_>,
@@ -221,7 +222,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The time until the next assignment is allowed. Tasks whose topics are gone are revoked at once.
+    /// The time until the next assignment is allowed. Tasks of deleted topics are revoked immediately.
     fn streams_delay_ms(&self, group_id: &str, transient: &Transient, layout: &Layout) -> Option<i32> {
         let initial =
             transient.first_assignment_at.and_then(|at| i32::try_from(at - self.now.monotonic).ok());
@@ -264,8 +265,8 @@ fn owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
     })
 }
 
-/// Accepts the previous epoch too, if the member can simply have missed the response with the current one. That response may have promoted
-/// a standby.
+/// Fences a request with the wrong member epoch. The previous epoch is accepted if the member may only have
+/// missed the last response, which may have promoted a standby.
 fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -> Result<(), Refusal> {
     if epoch == current.member_epoch
         || (epoch == current.previous_member_epoch
@@ -280,7 +281,7 @@ fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// Rejects tasks that do not exist, unless they did when the member got them.
+/// Rejects owned tasks that do not exist, unless they are still in the member's current assignment.
 fn check_owned(owned: Option<&Tasks>, current: &CurrentAssignment, layout: &Layout) -> Result<(), Refusal> {
     let mut tasks = owned.filter(|_| layout.is_ready()).into_iter().flat_map(Tasks::iter);
     match tasks.find(|task| {
@@ -294,7 +295,8 @@ fn check_owned(owned: Option<&Tasks>, current: &CurrentAssignment, layout: &Layo
     }
 }
 
-/// Responses name the topics of the group's topology, which need not be one that the client has sent.
+/// Requires Describe permission on all topics of the group's topology. Responses reveal their names, and the
+/// client may have sent a different topology.
 fn check_describe(context: &RequestContext<'_>, topology: &Topology) -> Result<(), Refusal> {
     if context.rights.is_none_or(|rights| {
         topology.topics().all(|topic| rights.include(Operation::Describe, ResourceType::Topic, topic))

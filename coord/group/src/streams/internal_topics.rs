@@ -1,4 +1,5 @@
-//! Decides which internal topics a heartbeat's handler creates. A group has one attempt at a time.
+//! Selects the internal topics for the heartbeat handler to create. Each group has at most one attempt in
+//! flight.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,16 @@ use super::transient::Transient;
 use crate::api::Now;
 use crate::coordinator::GroupCoordinator;
 
-/// An attempt whose result is never reported, for example because its client disconnected, ends after this time.
+/// An attempt whose result is never reported, for example because its client disconnected, ends after this
+/// time.
 const ATTEMPT_TIMEOUT_MS: i64 = 30_000;
 const RETRY_BACKOFF_MS: i64 = 1_000;
-/// An attempt takes no further topic beyond this, because the controller limits the size of a request.
+/// The partition limit of one attempt, because the controller limits the size of a request. The first topic
+/// may exceed it.
 const PARTITIONS_PER_ATTEMPT: usize = 2_000;
 const MAX_ERROR_BYTES: usize = 1_024;
 
-/// The topics to create now, if any.
+/// Starts an attempt if one is due, and returns the topics to create.
 pub(super) fn begin_creation(
     transient: &mut Transient,
     topology: &Topology,
@@ -59,7 +62,8 @@ pub(super) fn begin_creation(
 }
 
 impl GroupCoordinator {
-    /// Ends the attempt to create a streams group's internal topics. Members see `error` in their next status.
+    /// Ends the attempt to create a streams group's internal topics. Members see `error` in their next
+    /// status.
     pub fn end_topic_creation(&mut self, group_id: &str, error: Option<&str>, now: Now) {
         if self.streams_group(group_id).is_ok() {
             let transient = self.streams.get_or_insert(group_id);

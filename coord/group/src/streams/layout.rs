@@ -1,4 +1,5 @@
-//! Task counts and the partition counts of internal topics: a pure function of a topology and the cluster's topics.
+//! Task counts and the partition counts of internal topics: a pure function of a topology and the cluster's
+//! topics.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::rc::Rc;
@@ -9,12 +10,12 @@ use super::validate::invalid_topology;
 use crate::consumer::TopicsView;
 use crate::consumer::refusal::Refusal;
 
-/// How many topics a message names.
+/// The maximum number of topics listed in a status message.
 const LISTED_TOPICS: usize = 5;
 
 type Counts = BTreeMap<Rc<str>, usize>;
 
-/// Why no tasks can be assigned.
+/// The reason why no tasks can be assigned.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Problem {
     MissingSources(BTreeSet<Rc<str>>),
@@ -22,15 +23,16 @@ pub(super) enum Problem {
     MissingInternalTopics(BTreeSet<Rc<str>>),
 }
 
-/// The counts are empty if sources are missing or incorrectly partitioned.
+/// The task and partition counts of a topology. They are empty if sources are missing or incorrectly
+/// partitioned.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// The version of the topics that it was computed from.
+    /// The version of the `TopicsView` that the layout was computed from.
     pub topics_version: i64,
     pub metadata_hash: i64,
-    /// By subtopology.
+    /// Keyed by subtopology id.
     pub task_counts: Counts,
-    /// By topic.
+    /// Keyed by topic name.
     pub partition_counts: Counts,
     pub problem: Option<Problem>,
 }
@@ -57,7 +59,8 @@ impl Layout {
     }
 }
 
-/// Rejects a topology with a repartition topic that no source feeds. Other cycles are legal: foreign-key joins have one.
+/// Rejects a topology with a repartition topic that no source feeds. Other cycles are legal: foreign-key
+/// joins have one.
 pub(super) fn check_resolvable(topology: &Topology) -> Result<(), Refusal> {
     let counts = propagate(topology, |_| 1);
     match topology.readers.keys().find(|topic| !counts.contains_key(*topic)) {
@@ -79,8 +82,9 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
     let mut task_counts = Counts::new();
     let input_counts: BTreeSet<usize> = partition_counts.values().copied().collect();
     for (id, subtopology) in &topology.subtopologies {
-        // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must stay usable.
-        // Streams always sets configs, so a topic without any was auto-created by a producer, with an arbitrary count.
+        // Kafka's choice among the inputs' counts depends on iteration order, and topics that it sized must
+        // stay usable. Streams always sets configs, so a topic without any was auto-created by a producer,
+        // with an arbitrary count.
         let flexible = subtopology.repartition_sources.iter().filter(|(_, topic)| topic.partitions.is_none());
         partition_counts.extend(flexible.filter_map(|(name, _)| {
             let count = topics.topic(name).filter(|topic| topic.has_configs)?.partition_count;
@@ -120,8 +124,8 @@ fn size(topology: &Topology, topics: &TopicsView) -> Result<Layout, Problem> {
     Ok(Layout { task_counts, partition_counts, problem, ..Layout::default() })
 }
 
-/// The partition counts of all inputs. A repartition topic without a fixed count takes the largest count among the inputs of its writers.
-/// The largest counts spread first, so each subtopology is visited once.
+/// The partition counts of all inputs. A repartition topic without a fixed count takes the largest count
+/// among the inputs of its writers. The largest counts spread first, so each subtopology is visited once.
 fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Counts {
     let mut counts = Counts::new();
     for subtopology in topology.subtopologies.values() {
@@ -150,7 +154,8 @@ fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Count
     counts
 }
 
-/// Gives flexible repartition topics the count of the topics that they are joined with, and checks that those agree.
+/// Gives flexible repartition topics the count of the topics that they are joined with, and checks that those
+/// agree.
 fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Problem> {
     let is_flexible = |name: &str| {
         subtopology.repartition_sources.get(name).is_some_and(|topic| topic.partitions.is_none())
@@ -174,7 +179,7 @@ fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Pro
     Ok(())
 }
 
-/// The first few names, for a message.
+/// Formats the first few names for a status message.
 pub(super) fn summarize(names: &BTreeSet<Rc<str>>) -> String {
     let listed = names.iter().take(LISTED_TOPICS).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(LISTED_TOPICS) {

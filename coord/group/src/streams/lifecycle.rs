@@ -1,4 +1,4 @@
-//! What happens to streams groups outside requests: replay, timeouts and failed appends.
+//! Replay, timeouts and failed appends of streams groups.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::streams::lifecycle";
 
-/// The shortest time before a member whose removal could not be appended is removed again.
+/// The minimum delay before retrying a member removal that could not be appended.
 const REMOVAL_BACKOFF_MS: i32 = 1_000;
 
 impl GroupCoordinator {
@@ -36,8 +36,8 @@ impl GroupCoordinator {
         Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     }
 
-    /// Applies a record of a streams group. A value replaces a group of another type: in a compacted log, offsets can come first and
-    /// create a classic group. A tombstone never affects another type.
+    /// Applies a record of a streams group. A value replaces a group of another type: in a compacted log,
+    /// offsets can come first and create a classic group. A tombstone never affects another type.
     pub(crate) fn replay_streams_group(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group_id_of(record) else { return };
         let exists = matches!(self.groups.get(group_id), Some(Group::Streams(_)));
@@ -77,7 +77,8 @@ impl GroupCoordinator {
         self.group_overrides(group_id).number("streams.session.timeout.ms", &self.config)
     }
 
-    /// Extends the session after a heartbeat. The rebalance timeout runs from the heartbeat that began a revocation.
+    /// Extends the session after a heartbeat. The rebalance timeout runs from the heartbeat that began a
+    /// revocation.
     pub(super) fn restart_streams_timers(
         &mut self,
         group_id: &str,
@@ -144,7 +145,7 @@ impl GroupCoordinator {
         Output { records: draft.records, ..Output::default() }
     }
 
-    /// Undoes what a decision did to timers and transient state, after its records could not be appended.
+    /// Rolls back a decision's changes to timers and transient state after a failed append.
     pub(crate) fn streams_append_refused(&mut self, records: &[GroupRecord<'static>]) {
         for record in records {
             if let GroupRecord::StreamsGroupMemberMetadata(key, Some(_)) = record

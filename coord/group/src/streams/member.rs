@@ -13,7 +13,7 @@ use super::tasks::{TaskId, Tasks, tasks_of};
 use crate::api::RequestContext;
 use crate::memory;
 
-/// Copies share their parts.
+/// A stream thread. Clones share their contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Member {
     pub metadata: Rc<MemberMetadata>,
@@ -34,15 +34,15 @@ pub(super) struct MemberMetadata {
     pub client_tags: BTreeMap<String, String>,
 }
 
-/// The numbers are those in records.
+/// The reconciliation state of a member. The discriminants are persisted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// The member has the target of its epoch.
+    /// The member owns the target assignment of its epoch.
     #[default]
     Stable = 1,
-    /// It must revoke tasks before it gets the next epoch.
+    /// The member must revoke tasks before it advances to the next epoch.
     UnrevokedTasks = 2,
-    /// It waits for tasks that others still hold.
+    /// The member waits for other members to release tasks.
     UnreleasedTasks = 3,
 }
 
@@ -54,7 +54,8 @@ pub(super) struct CurrentAssignment {
     pub state: MemberState,
     pub assigned: Tasks,
     pub pending_revocation: Tasks,
-    /// For each active task, assigned or pending revocation, the member epoch at which the member got it (KIP-1251).
+    /// For each active task, assigned or pending revocation, the member epoch at which the member got it
+    /// (KIP-1251).
     pub assignment_epochs: BTreeMap<TaskId, i32>,
 }
 
@@ -72,7 +73,7 @@ impl Member {
             + current.pending_revocation.bytes()
     }
 
-    /// A hash of what it adds to the partitions by endpoint; 0 without an endpoint.
+    /// A hash of the member's endpoint and assigned tasks; 0 without an endpoint.
     pub fn endpoint_hash(&self) -> u64 {
         let Some(endpoint) = &self.metadata.endpoint else { return 0 };
         let mut hasher = DefaultHasher::new();
@@ -100,7 +101,7 @@ impl MemberMetadata {
         }
     }
 
-    /// The metadata after a heartbeat, which omits what has not changed.
+    /// Returns the metadata updated from a heartbeat. Omitted fields keep their values.
     pub fn updated(&self, context: &RequestContext<'_>, request: &StreamsGroupHeartbeatRequest<'_>) -> Self {
         let endpoint =
             request.user_endpoint.as_ref().map(|endpoint| (endpoint.host.to_string(), endpoint.port));
@@ -115,7 +116,7 @@ impl MemberMetadata {
             },
             topology_epoch: request.topology.as_ref().map_or(self.topology_epoch, |topology| topology.epoch),
             process_id: request.process_id.as_deref().unwrap_or(&self.process_id).to_owned(),
-            // In a join, null means that there is none.
+            // In a join, null clears the endpoint.
             endpoint: endpoint.or_else(|| self.endpoint.clone().filter(|_| request.topology.is_none())),
             client_tags: match &request.client_tags {
                 Some(tags) => tags.iter().map(|tag| (tag.key.to_string(), tag.value.to_string())).collect(),
@@ -146,7 +147,7 @@ impl CurrentAssignment {
             state: match value.state {
                 1 => MemberState::Stable,
                 3 => MemberState::UnreleasedTasks,
-                // Also the safe reading of an unknown state.
+                // This is also the safe fallback for an unknown state.
                 _ => MemberState::UnrevokedTasks,
             },
             assigned: Tasks { active: set(&value.active_tasks), standby: set(&value.standby_tasks) },

@@ -1,23 +1,25 @@
-//! Streams groups (KIP-1071): the coordinator sizes the internal topics of a Kafka Streams application and assigns its tasks.
+//! Streams groups (KIP-1071): the coordinator sizes the internal topics of a Kafka Streams application and
+//! assigns its tasks.
 //!
 //! | module | owns |
 //! |---|---|
 //! | `tasks`, `topology`, `member`, `group` | the stored state, which only replay changes |
 //! | `records` | the records that store it |
 //! | `transient` | the state that is not stored |
-//! | `validate` | checks and limits of a heartbeat by itself |
+//! | `validate` | stateless checks and limits of a heartbeat |
 //! | `layout` | task and partition counts, from a topology and the cluster's topics |
 //! | `assignor` | the target assignment |
-//! | `reconcile` | a member's next step towards its target |
-//! | `draft` | a group while a decision is made |
+//! | `reconcile` | reconciliation of a member with its target assignment |
+//! | `draft` | the working copy of a group during a decision |
 //! | `heartbeat`, `response` | StreamsGroupHeartbeat |
 //! | `internal_topics` | which topics to create, and when |
 //! | `describe` | StreamsGroupDescribe |
-//! | `offsets` | who may commit and fetch offsets |
+//! | `offsets` | validation of offset commits and fetches |
 //! | `lifecycle` | replay, timeouts and failed appends |
 //!
-//! Epochs work as in [`consumer`](super::consumer) groups. A *member* is one stream thread. The members of one *process* share a state
-//! directory. Two invariants hold: a task is active on at most one member, and at most one member of a process holds it.
+//! Epochs work as in [`consumer`](super::consumer) groups. A *member* is one stream thread. The members of
+//! one *process* share a state directory. Two invariants hold: a task is active on at most one member, and at
+//! most one member of a process holds it.
 
 mod assignor;
 mod describe;

@@ -1,4 +1,4 @@
-//! Which members of a streams group may commit and fetch offsets.
+//! Validation of offset commits and fetches for streams groups.
 
 use protocol::ErrorCode;
 
@@ -6,9 +6,10 @@ use super::group::StreamsGroup;
 use super::tasks::TaskId;
 
 impl StreamsGroup {
-    /// Whether a member may commit offsets of `partitions`. It may use an older epoch for tasks that have been active on it since then
-    /// (KIP-1251), so that a rebalance does not abort their transactions. A negative epoch is an administrator's, who may while the group
-    /// is empty. `knows_member_epochs` is false for request versions that cannot report a stale epoch.
+    /// Checks that a member may commit offsets of `partitions`. It may use an older epoch for tasks that have
+    /// been active on it since then (KIP-1251), so that a rebalance does not abort their transactions. A
+    /// negative epoch identifies an admin client, which may commit only while the group is empty.
+    /// `supports_member_epochs` is false for request versions that cannot report a stale epoch.
     pub(crate) fn validate_offset_commit<'p>(
         &self,
         member_id: &str,
@@ -34,7 +35,8 @@ impl StreamsGroup {
         is_valid.then_some(()).ok_or(ErrorCode::STALE_MEMBER_EPOCH)
     }
 
-    /// A member fetches with its current epoch, and other clients without a member id and epoch.
+    /// Checks that a member fetches with its current epoch. A client without a member id and epoch is always
+    /// allowed.
     pub(crate) fn validate_offset_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         let member_id = member_id.unwrap_or_default();
         if member_id.is_empty() && epoch < 0 {

@@ -1,6 +1,8 @@
-//! A member's next step towards its target: it revokes first, and then gets what the others have released.
+//! Reconciles a member with its target assignment: it first revokes tasks, and then receives those that
+//! others have released.
 //!
-//! A task that changes its role on one member is never taken away in between, so the client keeps its state stores open.
+//! A task that changes its role on the same member stays assigned throughout, so the client keeps its state
+//! stores open.
 
 use storage::planted::{Planted, PlantedBug};
 
@@ -8,7 +10,8 @@ use super::group::StreamsGroup;
 use super::member::{CurrentAssignment, MemberState};
 use super::tasks::{TaskId, Tasks};
 
-/// The member's next assignment, if it changes. `owned` is what the heartbeat reports, if anything.
+/// Returns the member's next assignment, if it changes. `owned` holds the tasks that the heartbeat reports,
+/// if any.
 pub(super) fn next_assignment(
     group: &StreamsGroup,
     member_id: &str,
@@ -32,7 +35,7 @@ pub(super) fn next_assignment(
         standby: &(&held.standby - &revoked.standby) | &demoted,
     };
     let (member_epoch, state, pending_revocation) = if may_still_own(owned, &revoked, &assigned) {
-        // The epoch stays, so that the member can commit the offsets of what it revokes.
+        // Keep the epoch, so that the member can commit offsets of the tasks that it revokes.
         (current.member_epoch, MemberState::UnrevokedTasks, revoked)
     } else {
         let missing =
@@ -61,7 +64,8 @@ pub(super) fn next_assignment(
     })
 }
 
-/// Whether the member has yet to confirm a revocation. It may hold a revoked task only as a standby that it keeps.
+/// Whether the member has yet to confirm a revocation. It may hold a revoked task only as a standby that it
+/// keeps.
 fn may_still_own(owned: Option<&Tasks>, revoked: &Tasks, kept: &Tasks) -> bool {
     revoked.iter().any(|task| {
         owned.is_none_or(|owned| {
@@ -70,7 +74,7 @@ fn may_still_own(owned: Option<&Tasks>, revoked: &Tasks, kept: &Tasks) -> bool {
     })
 }
 
-/// The part of `wanted` that no other member blocks.
+/// Returns the tasks of `candidates` that no other member blocks.
 fn released(group: &StreamsGroup, member_id: &str, mut wanted: Tasks, planted: Planted) -> Tasks {
     if wanted == Tasks::default() {
         return wanted;

@@ -1,4 +1,5 @@
-//! The response to an accepted heartbeat: tasks, statuses, and the partitions by endpoint for interactive queries.
+//! The response to an accepted heartbeat: tasks, statuses, and the partitions by endpoint for interactive
+//! queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,7 +32,7 @@ pub(super) enum StatusCode {
     MissingClientTags = 6,
 }
 
-/// The state after a heartbeat.
+/// The state after a heartbeat, from which the response is built.
 pub(super) struct Outcome<'a> {
     pub group: &'a StreamsGroup,
     pub member: &'a Member,
@@ -42,7 +43,7 @@ pub(super) struct Outcome<'a> {
     pub heartbeat_interval_ms: i32,
     pub task_offset_interval_ms: i32,
     pub acceptable_recovery_lag: Option<i64>,
-    /// Comma-separated.
+    /// The required client tags, comma-separated.
     pub required_tags: &'a str,
     pub sends_tasks: bool,
 }
@@ -74,7 +75,8 @@ impl Outcome<'_> {
         }
     }
 
-    /// A member that waits for the coordinator returns as soon as the wait is over.
+    /// The heartbeat interval, shortened while the member waits for a delayed assignment or for topic
+    /// creation.
     fn next_heartbeat_ms(&self) -> i32 {
         let wait_ms = match self.layout.problem {
             None => self.delay_ms,

@@ -1,10 +1,10 @@
-//! Tasks and sets of them.
+//! Task ids and task sets.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The most tasks in one group. It bounds the time to assign them and the size of the resulting batch.
+/// The maximum number of tasks in a group. It bounds the assignment time and the size of the resulting batch.
 pub(super) const MAX_TASKS: usize = 20_000;
 /// The estimated size of a task in a set or map.
 pub(super) const TASK_BYTES: usize = 96;
@@ -30,7 +30,7 @@ impl Tasks {
         self.active.iter().chain(&self.standby)
     }
 
-    /// Whether it has the task in either role.
+    /// Whether the task is present in either role.
     pub fn contains(&self, task: &TaskId) -> bool {
         self.active.contains(task) || self.standby.contains(task)
     }

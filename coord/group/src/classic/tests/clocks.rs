@@ -1,4 +1,4 @@
-//! Somebody sets the wall clock.
+//! Tests that wall clock jumps do not affect classic groups.
 
 use super::*;
 use crate::classic::ClassicGroupState;

@@ -1,4 +1,4 @@
-//! JoinGroup: who gets in, and what they are told.
+//! Tests of JoinGroup validation and responses.
 
 use super::*;
 use crate::classic::ClassicGroupState;
@@ -47,7 +47,7 @@ fn a_given_id_that_is_not_used_in_time_is_unknown_and_leaves_no_group() {
     assert!(harness.coordinator.group(GROUP).is_none());
     let reply = harness.join_now(&Join { member_id: &id, ..Join::default() });
     assert_eq!(code(reply.error_code), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert!(harness.log.is_empty(), "nothing of this needs to survive");
+    assert!(harness.log.is_empty(), "pending members are not persisted");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! LeaveGroup.
+//! Tests of LeaveGroup.
 
 use protocol::messages::LeaveGroupRequest;
 
@@ -72,7 +72,7 @@ fn an_id_that_was_only_given_out_can_be_given_back_and_holds_nobody_up() {
     let ids = harness.stable_group(1);
     let pending = harness.join_now(&Join::default()).member_id;
     let rejoined = harness.join(&Join { member_id: &ids[0], ..Join::default() });
-    assert!(harness.is_waiting(rejoined), "the one with the new id may be about to join");
+    assert!(harness.is_waiting(rejoined), "the pending member may be about to join");
     assert_eq!(code(harness.leave(&[(&pending, None)]).members[0].error_code), ErrorCode::NONE);
     assert_eq!(harness.joined(rejoined).generation_id, 2);
 }

@@ -1,4 +1,4 @@
-//! The classic protocol, request by request.
+//! Tests of the classic group protocol.
 
 mod clocks;
 mod join;
@@ -12,7 +12,6 @@ use protocol::ErrorCode;
 
 use crate::harness::{GROUP, Harness, Join, subscription};
 
-/// The code of an answer.
 fn code(error_code: i16) -> ErrorCode {
     ErrorCode(error_code)
 }

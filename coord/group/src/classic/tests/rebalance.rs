@@ -1,4 +1,4 @@
-//! How rebalances begin, wait and end.
+//! Tests of rebalance triggers, delays and timeouts.
 
 use super::*;
 use crate::classic::ClassicGroupState;
@@ -11,10 +11,10 @@ fn the_first_generation_waits_for_more_members_as_long_as_some_come_but_not_beyo
     harness.pass(2_900);
     harness.join(&join);
     harness.pass(200);
-    assert!(harness.is_waiting(first), "a member came: three seconds more");
+    assert!(harness.is_waiting(first), "a new member extends the delay by 3 s");
     harness.join(&join);
     harness.pass(2_900);
-    assert!(harness.is_waiting(first), "and another: the second that is left");
+    assert!(harness.is_waiting(first), "another extends it by the remaining 1 s");
     harness.join(&join);
     harness.pass(1_000);
     assert_eq!(harness.joined(first).members.len(), 4);

@@ -1,4 +1,4 @@
-//! Static membership (KIP-345).
+//! Tests of static membership (KIP-345).
 
 use super::*;
 use crate::classic::ClassicGroupState;
@@ -7,7 +7,7 @@ fn instance(instance: &str) -> Join<'_> {
     Join { instance: Some(instance), ..Join::default() }
 }
 
-/// A stable group of static members `a` (the leader) and `b`; their member ids.
+/// Creates a stable group of the static members `a` (the leader) and `b`, and returns their member ids.
 fn stable(harness: &mut Harness) -> [String; 2] {
     let tokens = ["a", "b"].map(|name| harness.join(&instance(name)));
     harness.pass(6_000);
@@ -136,7 +136,7 @@ fn a_static_member_may_be_silent_for_its_session_time_out_and_return() {
     harness.pass(5_000);
     assert_eq!(harness.heartbeat_as(&a, 1, Some("a")), ErrorCode::NONE);
     harness.pass(4_999);
-    assert_eq!(harness.state(), ClassicGroupState::Stable, "the session of the former self is nobody's");
+    assert_eq!(harness.state(), ClassicGroupState::Stable, "the old session was cancelled");
     harness.pass(1);
     assert_eq!(harness.state(), ClassicGroupState::PreparingRebalance);
 }
@@ -152,7 +152,7 @@ fn static_members_are_kept_through_a_rebalance_they_miss() {
     harness.sync(&ids[1], &[]);
     let leader = harness.join(&long("a", &ids[0]));
     harness.pass(60_000);
-    assert_eq!(harness.joined(leader).members.len(), 2, "b is silent, and stays");
+    assert_eq!(harness.joined(leader).members.len(), 2, "b stays without rejoining");
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! SyncGroup: the leader assigns, everybody is told.
+//! Tests of SyncGroup.
 
 use super::*;
 use crate::api::ReplyToken;
 use crate::classic::ClassicGroupState;
 
-/// Members of the first generation that have joined and not synchronized, the leader first.
+/// Completes the first join phase, without SyncGroup. Returns the member ids, the leader first.
 fn joined(harness: &mut Harness, members: usize) -> Vec<String> {
     let tokens: Vec<ReplyToken> =
         (0..members).map(|_| harness.join(&Join { version: 3, ..Join::default() })).collect();

@@ -1,23 +1,25 @@
-//! The uniform assignor when members want different topics: among the members that want a topic, numbers of partitions (of all topics)
-//! differ by one at most as far as moving single partitions can bring it about; members keep what they had unless balance is against it.
+//! The uniform assignor for heterogeneous subscriptions. Among a topic's subscribers, total partition counts
+//! differ by at most one, as far as moving single partitions can achieve that. Members keep their partitions
+//! unless balance requires a move.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::{GroupSpec, NOBODY, Owners};
 
-/// How often all topics are balanced again because a topic's moves have unbalanced another. Each round moves only towards balance, and
-/// few are ever needed; the limit bounds the time that a contrived group can take.
+/// The maximum number of balancing rounds. Moves in one topic can unbalance another, but each round only
+/// improves balance and few are normally needed. The limit bounds the time spent on a pathological group.
 const MAX_ROUNDS: usize = 16;
 
-/// Members keep what they had, the rest goes to whoever has least, and then partitions move from those with most to those with least.
+/// Retains previous assignments, gives the remaining partitions to the least loaded members, and then moves
+/// partitions from the most to the least loaded.
 pub(super) fn assign(group: &GroupSpec<'_>, topics_of_members: &[Vec<usize>]) -> Owners {
     let subscribers = group.subscribers().unwrap_or_default();
     let mut assignment =
         Assignment { owners: Owners::nobody(&group.topics), loads: vec![0; group.members.len()] };
     assignment.keep(group, topics_of_members);
 
-    // Topics with many partitions for each subscriber first: they are the hardest to place.
+    // Topics with the most partitions per subscriber go first, because they are the hardest to place.
     let mut topics: Vec<usize> =
         (0..group.topics.len()).filter(|topic| !subscribers[*topic].is_empty()).collect();
     topics.sort_by(|a, b| {
@@ -45,7 +47,7 @@ struct Assignment {
 }
 
 impl Assignment {
-    /// Gives each member what it had and still wants.
+    /// Retains each member's previous partitions of the topics that it still subscribes to.
     fn keep(&mut self, group: &GroupSpec<'_>, topics_of_members: &[Vec<usize>]) {
         for (index, member) in group.members.iter().enumerate() {
             for partition in member.target.iter() {
@@ -60,7 +62,7 @@ impl Assignment {
         }
     }
 
-    /// Gives the topic's partitions that nobody has to the subscribers with the least load.
+    /// Gives the topic's unassigned partitions to its least loaded subscribers.
     fn fill(&mut self, topic: usize, subscribers: &[u32]) {
         let positions = self.owners.starts[topic]..self.owners.starts[topic + 1];
         let mut free = positions.filter(|position| self.owners.owners[*position] == NOBODY).peekable();
@@ -79,8 +81,8 @@ impl Assignment {
         }
     }
 
-    /// Moves partitions of the topic from its owners with most to its subscribers with least, while these are more than one apart.
-    /// Returns the number of moves.
+    /// Moves the topic's partitions from its most loaded owners to its least loaded subscribers while their
+    /// loads differ by more than one. Returns the number of moves.
     fn balance(&mut self, topic: usize, subscribers: &[u32]) -> usize {
         let load = |member: &u32| self.loads[*member as usize];
         let least = subscribers.iter().map(load).min().unwrap_or(0);
@@ -88,12 +90,12 @@ impl Assignment {
         if most <= least + 1 {
             return 0;
         }
-        // The topic's partitions in stacks by owner.
+        // The topic's partitions by owner.
         let mut owned: ahash::AHashMap<u32, Vec<usize>> = ahash::AHashMap::new();
         for position in self.owners.starts[topic]..self.owners.starts[topic + 1] {
             owned.entry(self.owners.owners[position]).or_default().push(position);
         }
-        #[expect(clippy::disallowed_methods, reason = "a heap of distinct elements gives them in one order")]
+        #[expect(clippy::disallowed_methods, reason = "distinct elements pop in a deterministic order")]
         let mut givers: BinaryHeap<(usize, u32)> =
             owned.keys().map(|member| (load(member), *member)).collect();
         let mut takers: BinaryHeap<Reverse<(usize, u32)>> =
@@ -103,7 +105,8 @@ impl Assignment {
             if most <= least + 1 {
                 break;
             }
-            // A member never stands in both roles: a giver stays above every taker until the loop ends.
+            // No member is both donor and recipient: a donor's load stays above every recipient's until the
+            // loop ends.
             let Some(position) = owned.get_mut(&giver).and_then(Vec::pop) else {
                 takers.push(Reverse((least, taker)));
                 continue;

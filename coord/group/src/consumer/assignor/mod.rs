@@ -1,4 +1,4 @@
-//! Server-side assignors: who is to have which partitions (KIP-848).
+//! Server-side partition assignors (KIP-848).
 //!
 //! | module | owns |
 //! |---|---|
@@ -6,9 +6,9 @@
 //! | `heterogeneous` | `uniform` for all other groups |
 //! | `range` | `range` |
 //!
-//! An assignor is a function of the group's members, their subscriptions and their former targets. Its result depends on nothing else,
-//! not even on the order of a hash map, so a coordinator that recovers computes the same again. Each takes time in the order of
-//! (members + partitions) × log(members), plus the size of the subscriptions when these differ.
+//! An assignor is a pure function of the members, their subscriptions and their previous target assignments.
+//! It does not depend on hash map order, so a recovered coordinator computes the same result. Each runs in
+//! O((members + partitions) × log(members)), plus the size of the subscriptions if they differ.
 
 mod heterogeneous;
 mod range;
@@ -19,25 +19,25 @@ use uuid::Uuid;
 
 use super::partitions::Partitions;
 
-/// The assignors that this broker has, under the names in `group.consumer.assignors`.
+/// The supported assignors, named as in `group.consumer.assignors`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Assignor {
-    /// `uniform`: numbers of partitions that differ by one at most where subscriptions allow it, and as few moves as that permits.
+    /// `uniform`: partition counts differ by at most one where subscriptions allow it, with as few moves as
+    /// possible.
     Uniform,
-    /// `range`: consecutive partitions of each topic, the same ones in all topics of the same size when subscriptions are equal.
+    /// `range`: consecutive partitions of each topic. With equal subscriptions, topics of the same size are
+    /// co-partitioned.
     Range,
 }
 
 impl Assignor {
-    /// All of them, the default first.
+    /// All assignors, the default first.
     pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
-    /// The assignor of this name.
     pub fn by_name(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// The assignor's name.
     pub fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",
@@ -45,8 +45,8 @@ impl Assignor {
         }
     }
 
-    /// The partitions that each member is to have, in the order of [`GroupSpec::members`]. Every partition of a topic with a subscriber
-    /// is given to exactly one member.
+    /// Returns each member's target assignment, in the order of [`GroupSpec::members`]. Every partition of a
+    /// subscribed topic is assigned to exactly one member.
     pub fn assign(self, group: &GroupSpec<'_>) -> Vec<Partitions> {
         if group.members.is_empty() {
             return Vec::new();
@@ -60,48 +60,44 @@ impl Assignor {
     }
 }
 
-/// A topic that somebody has subscribed to.
+/// A topic with at least one subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AssignableTopic {
-    /// The topic's id.
     pub id: Uuid,
-    /// The number of its partitions.
     pub partition_count: usize,
 }
 
-/// A member and what it was to have until now.
+/// A member as input to an assignor.
 #[derive(Debug, Clone, Copy)]
 pub struct AssignableMember<'a> {
-    /// The member's id.
     pub member_id: &'a str,
-    /// The id of static membership.
+    /// The group instance id of a static member.
     pub instance_id: Option<&'a str>,
-    /// The member's former target.
+    /// The member's previous target assignment.
     pub target: &'a Partitions,
 }
 
-/// Which topics the members want.
+/// The topic subscriptions of all members.
 #[derive(Debug, Clone)]
 pub enum Subscriptions {
-    /// All members want all topics.
+    /// All members subscribe to all topics.
     Same,
-    /// For each member the ascending positions of its topics in [`GroupSpec::topics`].
+    /// For each member, the sorted indexes of its topics in [`GroupSpec::topics`].
     Different(Vec<Vec<usize>>),
 }
 
-/// What an assignor is told.
+/// The input of an assignor.
 #[derive(Debug, Clone)]
 pub struct GroupSpec<'a> {
     /// The existing topics that members have subscribed to, ascending by id.
     pub topics: Vec<AssignableTopic>,
     /// The members, ascending by member id.
     pub members: Vec<AssignableMember<'a>>,
-    /// Who wants what.
     pub subscriptions: Subscriptions,
 }
 
 impl GroupSpec<'_> {
-    /// The members that want each topic, ascending; `None` if all want all.
+    /// The sorted member indexes of each topic's subscribers; `None` if subscriptions are homogeneous.
     fn subscribers(&self) -> Option<Vec<Vec<u32>>> {
         let Subscriptions::Different(topics_of_members) = &self.subscriptions else { return None };
         let mut subscribers = vec![Vec::new(); self.topics.len()];
@@ -112,12 +108,12 @@ impl GroupSpec<'_> {
     }
 }
 
-/// Nobody owns the partition (yet).
+/// Marks a partition without an owner.
 const NOBODY: u32 = u32::MAX;
 
-/// The owner of every partition, during an assignment: topics one after the other, members by their position.
+/// The member index of each partition's owner during an assignment, in one array that is ordered by topic.
 struct Owners {
-    /// Where each topic begins in `owners`, and at the end the number of all partitions.
+    /// The start index of each topic in `owners`, followed by the total partition count.
     starts: Vec<usize>,
     owners: Vec<u32>,
 }
@@ -134,12 +130,12 @@ impl Owners {
         Owners { starts, owners: vec![NOBODY; total] }
     }
 
-    /// The number of all partitions.
+    /// The total partition count.
     fn len(&self) -> usize {
         self.owners.len()
     }
 
-    /// Where the partition stands and at which position its topic is, if the topic and the partition exist.
+    /// Returns the partition's index in `owners` and its topic's index, if the partition exists.
     fn position(&self, topics: &[AssignableTopic], partition: TopicIdPartition) -> Option<(usize, usize)> {
         let topic = topics.binary_search_by_key(&partition.topic_id, |topic| topic.id).ok()?;
         let index = usize::try_from(partition.partition.0).ok()?;

@@ -1,9 +1,10 @@
-//! The range assignor: consecutive partitions of each topic, topic by topic. Members stand in a fixed order (static ones by their
-//! instance id, then the others by member id), so members with the same subscription get the same partitions of all topics of one size.
+//! The range assignor, which assigns consecutive partitions of each topic. Members have a fixed order (static
+//! members by instance id, then the others by member id), so with equal subscriptions a member gets the same
+//! partitions of all topics of the same size.
 
 use super::{GroupSpec, Owners};
 
-/// Deals out each topic in ranges; the first members get one more if the numbers do not divide.
+/// Splits each topic into ranges. If the partitions do not divide evenly, the first members get one extra.
 pub(super) fn assign(group: &GroupSpec<'_>) -> Owners {
     let mut owners = Owners::nobody(&group.topics);
     let mut order: Vec<u32> = (0..group.members.len() as u32).collect();

@@ -1,4 +1,4 @@
-//! What assignors promise, checked on groups at random, and by example.
+//! Property tests and examples for the assignors.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ fn set(partitions: &[(u128, i32)]) -> Partitions {
     partitions.iter().map(one).collect()
 }
 
-/// A group whose members are named in order and own `targets`.
+/// Runs the assignor on sequentially named members whose previous assignments are `targets`.
 fn assign(
     assignor: Assignor,
     topics: &[AssignableTopic],
@@ -40,7 +40,7 @@ fn nothing(members: usize) -> Vec<Partitions> {
     vec![Partitions::default(); members]
 }
 
-/// Every partition that somebody wants belongs to exactly one member, which wants it.
+/// Checks that every partition of a subscribed topic is assigned to exactly one of its subscribers.
 fn check_complete(
     topics: &[AssignableTopic],
     wants: &[Vec<usize>],
@@ -53,7 +53,7 @@ fn check_complete(
             let topic = topics.iter().position(|topic| topic.id == partition.topic_id);
             prop_assert!(
                 topic.is_some_and(|topic| wants[member].contains(&topic)),
-                "{} is not wanted",
+                "{} is assigned to a non-subscriber",
                 partition
             );
         }
@@ -68,7 +68,8 @@ fn moved(before: &[Partitions], after: &[Partitions]) -> usize {
     before.iter().zip(after).map(|(before, after)| before.difference(after).len()).sum()
 }
 
-/// Topics, members' subscriptions, and whom each partition belonged to (if it did, and whether or not that member still wants it).
+/// Generates partition counts, subscriptions, and an optional previous owner for each partition, which need
+/// not be a subscriber.
 fn groups() -> impl Strategy<Value = (Vec<usize>, Vec<Vec<usize>>, Vec<Option<prop::sample::Index>>)> {
     (prop::collection::vec(0usize..12, 1..6), 1usize..12).prop_flat_map(|(counts, members)| {
         let total: usize = counts.iter().sum::<usize>() + 3;
@@ -81,7 +82,8 @@ fn groups() -> impl Strategy<Value = (Vec<usize>, Vec<Vec<usize>>, Vec<Option<pr
     })
 }
 
-/// Former targets: each partition has one owner or none; the last three belong to a topic and to partitions that are gone.
+/// Builds previous target assignments. The last three entries of `owners` are for partitions that no longer
+/// exist.
 fn former_targets(
     topics: &[AssignableTopic],
     owners: &[Option<prop::sample::Index>],
@@ -112,7 +114,8 @@ proptest! {
         let sizes: Vec<_> = after.iter().map(Partitions::len).collect();
         let (least, most) = (*sizes.iter().min().unwrap(), *sizes.iter().max().unwrap());
         prop_assert!(most - least <= 1, "shares {:?}", sizes);
-        // The fewest moves that equal shares permit: what exceeds the larger share, and the smaller one where the larger are used up.
+        // The minimum number of moves: all partitions above the base quota, less one for each member that may
+        // keep an extra.
         let exists = |partition: TopicIdPartition| topics.iter().any(|topic| {
             topic.id == partition.topic_id && (partition.partition.0 as usize) < topic.partition_count
         });
@@ -143,7 +146,7 @@ proptest! {
                 }
             }
         }
-        prop_assert_eq!(assign(Assignor::Uniform, &topics, &after, Some(&wants)), after, "what is balanced stays");
+        prop_assert_eq!(assign(Assignor::Uniform, &topics, &after, Some(&wants)), after, "a balanced assignment is stable");
     }
 
     #[test]
@@ -197,7 +200,7 @@ fn range_puts_static_members_first_in_the_order_of_their_instances() {
 
 #[test]
 fn partitions_of_a_topic_that_only_one_member_wants_are_all_its_and_the_others_share_the_rest() {
-    // Member 0 wants both topics, member 1 the first only.
+    // Member 0 subscribes to both topics, member 1 only to the first.
     let assigned = assign(Assignor::Uniform, &topics(&[4, 2]), &nothing(2), Some(&[vec![0, 1], vec![0]]));
     assert_eq!(assigned.iter().map(Partitions::len).collect::<Vec<_>>(), [3, 3]);
     assert!(set(&[(2, 0), (2, 1)]).is_subset(&assigned[0]));

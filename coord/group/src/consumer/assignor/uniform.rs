@@ -1,9 +1,10 @@
-//! The uniform assignor when all members want the same topics: numbers of partitions differ by one at most, and no partition moves that
-//! need not.
+//! The uniform assignor for homogeneous subscriptions: partition counts differ by at most one, with the
+//! minimum number of moves.
 
 use super::{GroupSpec, NOBODY, Owners};
 
-/// Every member keeps of its former target what its quota allows; the rest goes round among the members that have room.
+/// Each member keeps its previous partitions up to its quota. The rest are assigned round-robin to members
+/// below their quota.
 pub(super) fn assign(group: &GroupSpec<'_>) -> Owners {
     let mut owners = Owners::nobody(&group.topics);
     let quotas = quotas(group, &mut owners);
@@ -12,8 +13,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Owners {
     owners
 }
 
-/// Gives each member what it had and may still have, and says how many partitions each is to end with. Who already has more than the
-/// smaller quota gets the larger one first: that saves moves.
+/// Restores the previous owners of existing partitions, and returns each member's quota. To minimize moves,
+/// members that already exceed the base quota get the extra partitions first.
 fn quotas(group: &GroupSpec<'_>, owners: &mut Owners) -> Vec<usize> {
     let mut kept = vec![0; group.members.len()];
     for (index, member) in group.members.iter().enumerate() {
@@ -42,7 +43,8 @@ fn quotas(group: &GroupSpec<'_>, owners: &mut Owners) -> Vec<usize> {
     quotas
 }
 
-/// Takes from members what exceeds their quota, the last partitions first. Returns the room that each has left.
+/// Unassigns each member's partitions beyond its quota, last ones first. Returns each member's remaining
+/// capacity.
 fn trim(owners: &mut Owners, mut rooms: Vec<usize>) -> Vec<usize> {
     for owner in owners.owners.iter_mut().filter(|owner| **owner != NOBODY) {
         let room = &mut rooms[*owner as usize];
@@ -54,7 +56,8 @@ fn trim(owners: &mut Owners, mut rooms: Vec<usize>) -> Vec<usize> {
     rooms
 }
 
-/// Gives what nobody has to the members with room, in turns, so that each gets of each topic.
+/// Assigns the remaining partitions round-robin to members with capacity, which spreads each topic across
+/// members.
 fn fill(owners: &mut Owners, rooms: &mut [usize]) {
     let mut turn: std::collections::VecDeque<u32> =
         (0..rooms.len() as u32).filter(|member| rooms[*member as usize] > 0).collect();

@@ -1,4 +1,4 @@
-//! Requests of the classic protocol, for groups that have members of both.
+//! Test helpers that send classic protocol requests to mixed groups.
 
 use std::borrow::Cow;
 
@@ -15,26 +15,26 @@ use protocol::{Encoder, Message};
 use super::super::consumer_protocol;
 use super::*;
 
-/// The session time-out that classic members ask for, in ms.
+/// The session timeout of classic members.
 pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
 
-/// A classic member that wants to join.
+/// The parameters of a classic JoinGroup.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Joining<'a> {
     pub(super) member_id: &'a str,
     pub(super) instance_id: Option<&'a str>,
     pub(super) topics: &'a [&'a str],
-    /// What a cooperative member says it owns; an eager one has given up everything.
+    /// The partitions that a cooperative member reports as owned. An eager member revokes all before it
+    /// joins.
     pub(super) owned: Partitions,
 }
 
 impl Shell {
     fn reply<T>(&mut self, token: ReplyToken, pick: impl FnOnce(GroupReply) -> Option<T>) -> Option<T> {
         let reply = self.replies.remove(&token.0)?;
-        Some(pick(reply).expect("an answer of the right kind"))
+        Some(pick(reply).expect("a response of the expected type"))
     }
 
-    /// The topics as coordinators see them.
     pub(super) fn topics_view(&self) -> TopicsView {
         let view = |(name, (id, partition_count)): (&String, &(Uuid, usize))| {
             (
@@ -66,7 +66,7 @@ impl Shell {
         encoder.finish_contiguous().to_vec()
     }
 
-    /// Sends a JoinGroup, whose answer may come later.
+    /// Sends a JoinGroup, whose response may be deferred.
     pub(super) fn classic_join(&mut self, joining: &Joining<'_>) -> ReplyToken {
         let context = self.context(5);
         let context =
@@ -91,7 +91,7 @@ impl Shell {
         context.token
     }
 
-    /// The answer to a JoinGroup, if it has come.
+    /// Takes the JoinGroup response, if it is available.
     pub(super) fn joined(&mut self, token: ReplyToken) -> Option<JoinGroupResponse<'static>> {
         self.reply(token, |reply| match reply {
             GroupReply::JoinGroup(reply) => Some(reply),
@@ -124,7 +124,7 @@ impl Shell {
             GroupReply::SyncGroup(reply) => Some(reply),
             _ => None,
         });
-        reply.expect("an answer at once")
+        reply.expect("an immediate response")
     }
 
     pub(super) fn partitions_in(&self, response: &SyncGroupResponse<'_>) -> Partitions {
@@ -145,10 +145,10 @@ impl Shell {
             GroupReply::Heartbeat(reply) => Some(reply.error_code),
             _ => None,
         });
-        ErrorCode(error_code.expect("an answer at once"))
+        ErrorCode(error_code.expect("an immediate response"))
     }
 
-    /// The classic member leaves; the answer has to be good.
+    /// Sends a LeaveGroup, and asserts success.
     pub(super) fn classic_leave(&mut self, member_id: &str) {
         let context = self.context(3);
         let member = MemberIdentity { member_id: member_id.to_owned().into(), ..Default::default() };

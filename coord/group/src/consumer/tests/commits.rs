@@ -1,4 +1,4 @@
-//! Commits with an older member epoch (KIP-1251).
+//! Tests of offset commits with an older member epoch (KIP-1251).
 
 use protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};

@@ -1,4 +1,4 @@
-//! Memory limits for members of consumer groups.
+//! Tests of the memory limits for consumer group members.
 
 use super::*;
 use crate::memory::{GroupMemory, Pool};

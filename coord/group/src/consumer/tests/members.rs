@@ -1,4 +1,4 @@
-//! Members join, move, leave and are fenced.
+//! Tests of joining, reconciliation, leaving and fencing.
 
 use super::super::ConsumerGroupState;
 use super::super::member::MemberState;
@@ -40,16 +40,16 @@ fn a_second_member_waits_until_the_first_has_given_up_its_share() {
     assert_eq!((second.member_epoch, assigned(&second)), (2, Some(Partitions::default())));
     assert_eq!(shell.group().members()["b"].current.state, MemberState::UnreleasedPartitions);
 
-    // The first is told to give up two partitions, in its old epoch.
+    // The first member must revoke two partitions, and stays at its old epoch.
     let first = shell.beat("a", 1, None);
     let kept = assigned(&first).expect("the assignment has changed");
     assert_eq!((first.member_epoch, kept.len()), (1, 2));
     assert_eq!(shell.group().state(), ConsumerGroupState::Reconciling);
-    // Nothing passes on while it has not said that it has.
+    // No partition moves until the revocation is acknowledged.
     assert_eq!(assigned(&shell.beat("b", 2, None)), None);
     assert_eq!(assigned(&shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)))), None);
     assert_eq!(assigned(&shell.beat("b", 2, None)), None);
-    // Now it says so.
+    // The first member acknowledges the revocation.
     assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
     let second = assigned(&shell.beat("b", 2, None)).expect("partitions are free");
     assert_eq!(second.union(&kept), shell.partitions("foo", 0..4));
@@ -135,7 +135,7 @@ fn sessions_and_the_wait_for_partitions_go_on_after_a_crash_of_the_coordinator()
         shell.advance(5_000);
         shell.beat("a", 1, None);
     }
-    // One was silent, the other kept what it should have given up.
+    // Member `b` exceeded its session timeout, and `a` its rebalance timeout.
     assert!(shell.group().is_empty());
 }
 
@@ -146,7 +146,7 @@ fn a_wrong_epoch_is_fenced_but_the_epoch_before_is_taken_from_who_owns_nothing_n
     shell.join("b", &["foo"]);
     let kept = assigned(&shell.beat("a", 1, None)).unwrap();
     assert_eq!(shell.beat("a", 1, Some(&kept)).member_epoch, 2);
-    // The answer with epoch 2 is lost.
+    // The response with epoch 2 is lost.
     assert_eq!(code(&shell.beat("a", 1, None)), ErrorCode::FENCED_MEMBER_EPOCH);
     assert_eq!(
         code(&shell.beat("a", 1, Some(&shell.partitions("foo", 0..4)))),
@@ -239,7 +239,7 @@ fn a_static_member_that_comes_back_takes_its_partitions_over_without_a_rebalance
     shell.beat("a", 1, Some(&kept));
     shell.beat("b", 2, None);
 
-    // While the first lives nobody may take its place.
+    // The instance id cannot be reused while its owner is active.
     assert_eq!(code(&shell.send(1, &static_member("a2", "one"))), ErrorCode::UNRELEASED_INSTANCE_ID);
     let leave = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", -2) };
     assert_eq!(shell.send(1, &leave).member_epoch, -2);
@@ -250,7 +250,7 @@ fn a_static_member_that_comes_back_takes_its_partitions_over_without_a_rebalance
     assert_eq!((code(&back), back.member_epoch, assigned(&back)), (ErrorCode::NONE, 2, Some(kept)));
     assert_eq!(shell.group().group_epoch(), 2);
     assert!(!shell.group().members().contains_key("a"));
-    // The one that was replaced is told so.
+    // The replaced member is fenced.
     let old = ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..heartbeat("a", 2) };
     assert_eq!(code(&shell.send(1, &old)), ErrorCode::FENCED_INSTANCE_ID);
 }
@@ -274,7 +274,7 @@ fn more_partitions_and_deleted_topics_are_noticed_with_the_next_heartbeat() {
     shell.set_topic("other", 5);
     assert_eq!(assigned(&shell.beat("a", 1, None)), None);
     shell.set_topic("foo", 3);
-    let grown = assigned(&shell.beat("a", 1, None)).expect("a partition came");
+    let grown = assigned(&shell.beat("a", 1, None)).expect("a partition was added");
     assert_eq!(grown, shell.partitions("foo", 0..3).union(&shell.partitions("bar", 0..1)));
     shell.set_topic("later", 1);
     assert_eq!(assigned(&shell.beat("a", 2, None)).map(|assigned| assigned.len()), Some(5));
@@ -311,7 +311,7 @@ fn an_append_that_was_refused_leaves_no_trace_and_the_member_tries_again() {
     shell.set_topic("foo", 3);
     shell.send_in_vain(&heartbeat("a", 1));
     assert_eq!(assigned(&shell.beat("a", 1, None)), Some(shell.partitions("foo", 0..3)));
-    // Somebody who could not be removed is removed later.
+    // A removal that cannot be appended is retried later.
     shell.now_ms += 45_000;
     let output = shell.coordinator.tick(shell.now());
     assert!(!output.records.is_empty());
@@ -406,7 +406,7 @@ fn a_hundred_members_settle_on_two_hundred_partitions_with_no_more_moves_than_ne
         }
     }
     assert!(owned.values().all(|(_, partitions)| partitions.len() == 2));
-    // Half of them leave; who stays keeps what it has.
+    // Half of the members leave. The others keep their partitions.
     for id in &ids[50..] {
         shell.beat(id, -1, None);
     }

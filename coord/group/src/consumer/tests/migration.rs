@@ -1,4 +1,4 @@
-//! Groups that change their protocol while they have members.
+//! Tests of online migration between the classic and consumer protocols.
 
 use coord_base::config::group::ConsumerGroupMigrationPolicy;
 use protocol::messages::join_group::JoinGroupRequestProtocol;
@@ -15,7 +15,7 @@ fn shell() -> Shell {
     Shell::new(config, &[("foo", 4)])
 }
 
-/// An eager member that joins.
+/// The JoinGroup parameters of an eager member.
 fn eager(member_id: &str) -> Joining<'_> {
     Joining { member_id, topics: &["foo"], ..Joining::default() }
 }
@@ -25,7 +25,7 @@ impl Shell {
         self.coordinator.group(GROUP).expect("a group").group_type()
     }
 
-    /// A classic group with one member that owns everything; its member id and generation.
+    /// Creates a classic group whose only member owns all partitions. Returns the member id and generation.
     fn classic_group(&mut self) -> (String, i32) {
         let token = self.classic_join(&eager(""));
         self.advance(1);
@@ -44,12 +44,12 @@ fn a_classic_group_becomes_a_consumer_group_when_the_first_member_of_the_new_pro
     let new = shell.join("new", &["foo"]);
     assert_eq!(shell.group_type(), GroupType::Consumer);
     assert_eq!((new.member_epoch, assigned(&new)), (generation + 1, Some(Partitions::default())));
-    // The classic member keeps what it has until it is told to join again.
+    // The classic member keeps its partitions until it rejoins.
     assert_eq!(shell.group().members()[classic.as_str()].current.assigned, shell.partitions("foo", 0..4));
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
-    // An eager member gives everything up before it joins, and gets its share with the next generation.
+    // An eager member revokes all partitions before it joins, and gets its share in the next generation.
     let token = shell.classic_join(&eager(&classic));
-    let joined = shell.joined(token).expect("an answer at once");
+    let joined = shell.joined(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
     let synchronized = shell.classic_sync(&joined, &[]);
     let own = shell.partitions_in(&synchronized);
@@ -97,7 +97,7 @@ fn what_has_changed_its_protocol_is_the_same_after_a_crash() {
     shell.beat("new", -1, None);
     shell.crash();
     assert_eq!(shell.group_type(), GroupType::Classic);
-    // The crash came before the rebalance; whoever is still in the old generation has to join again all the same.
+    // The crash preceded the rebalance, but a member of the old generation must still rejoin.
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::ILLEGAL_GENERATION);
 }
 
@@ -120,7 +120,7 @@ fn a_policy_against_it_keeps_groups_as_they_are() {
         assert_eq!(ErrorCode(response.error_code), expected);
         if upgrades {
             shell.beat("new", -1, None);
-            assert_eq!(shell.group_type(), GroupType::Consumer, "there is no way back");
+            assert_eq!(shell.group_type(), GroupType::Consumer, "downgrade is disabled");
         }
     }
 }
@@ -132,7 +132,7 @@ fn a_member_that_waits_for_the_classic_rebalance_is_told_to_join_the_new_group()
     let second = shell.classic_join(&eager(""));
     assert_eq!(shell.joined(second), None);
     shell.join("new", &["foo"]);
-    let told = shell.joined(second).expect("an answer");
+    let told = shell.joined(second).expect("a response");
     assert_eq!(ErrorCode(told.error_code), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&eager(&classic));
     assert_eq!(shell.joined(token).map(|joined| joined.error_code), Some(0));
@@ -207,14 +207,14 @@ fn a_cooperative_classic_member_keeps_what_stays_its_own() {
     shell.join("new", &["foo"]);
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&cooperative(shell.partitions("foo", 0..4)));
-    let joined = shell.joined(token).expect("an answer at once");
-    assert_eq!(joined.generation_id, generation, "it has to give up partitions first");
+    let joined = shell.joined(token).expect("an immediate response");
+    assert_eq!(joined.generation_id, generation, "it must revoke partitions first");
     let synchronized = shell.classic_sync(&joined, &[]);
     let kept = shell.partitions_in(&synchronized);
     assert_eq!(kept.len(), 2);
     assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     let token = shell.classic_join(&cooperative(kept.clone()));
-    let joined = shell.joined(token).expect("an answer at once");
+    let joined = shell.joined(token).expect("an immediate response");
     assert_eq!(joined.generation_id, generation + 1);
     let synchronized = shell.classic_sync(&joined, &[]);
     assert_eq!(shell.partitions_in(&synchronized), kept);
@@ -235,7 +235,7 @@ fn a_static_member_that_goes_back_to_the_classic_protocol_takes_the_group_along_
     let own = assigned(&shell.beat("new", generation + 1, None)).unwrap();
 
     let token = shell.classic_join(&Joining { instance_id: Some("one"), ..eager("") });
-    let joined = shell.joined(token).expect("an answer at once");
+    let joined = shell.joined(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
     assert_eq!(shell.group_type(), GroupType::Classic);
     shell.advance(1);
@@ -271,7 +271,7 @@ fn committed_offsets_stay_when_the_protocol_changes() {
         shell.carry_out(output);
         match shell.replies.remove(&context.token.0) {
             Some(GroupReply::OffsetCommit(reply)) => ErrorCode(reply.topics[0].partitions[0].error_code),
-            other => panic!("no answer to a commit: {other:?}"),
+            other => panic!("expected a commit response: {other:?}"),
         }
     };
     let committed = |coordinator: &GroupCoordinator| coordinator.offset_count();

@@ -1,4 +1,4 @@
-//! Consumer groups as a shell and clients see them, with a clock that tests move.
+//! Tests of consumer groups, and their in-memory shell with a manual clock.
 
 mod classic;
 mod commits;
@@ -25,17 +25,16 @@ use super::partitions::Partitions;
 use super::{ConsumerGroup, TopicView, TopicsView};
 use crate::{Group, GroupCoordinator, GroupRecord, GroupReply, Now, Output, ReplyToken, RequestContext};
 
-/// The group that tests are about.
+/// The id of the group under test.
 const GROUP: &str = "group";
-/// A rebalance time-out that members ask for, in ms.
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;
 
-/// A coordinator, its log, and the topics there are.
+/// Hosts a coordinator with an in-memory log and a set of topics.
 struct Shell {
     config: Rc<GroupConfig>,
     coordinator: GroupCoordinator,
     now_ms: i64,
-    /// By how much the wall clock is ahead of where it began.
+    /// The offset of the wall clock from the monotonic clock.
     wall_ahead_ms: i64,
     next_token: u64,
     /// Every record appended so far, as bytes.
@@ -43,12 +42,12 @@ struct Shell {
     topics: BTreeMap<String, (Uuid, usize)>,
     next_topic_id: u128,
     version: i64,
-    /// Answers that nobody has looked at.
+    /// Replies that the test has not consumed yet, by token.
     replies: BTreeMap<u64, GroupReply>,
 }
 
 impl Shell {
-    /// Assignments are not delayed.
+    /// Creates a shell with the assignment interval disabled.
     fn new(mut config: GroupConfig, topics: &[(&str, usize)]) -> Self {
         config.set_default("consumer.assignment.interval.ms", 0);
         let config = Rc::new(config);
@@ -99,7 +98,6 @@ impl Shell {
         self.carry_out(output);
     }
 
-    /// Partitions of a topic.
     fn partitions(&self, name: &str, partitions: impl IntoIterator<Item = i32>) -> Partitions {
         let id = self.topics[name].0;
         partitions.into_iter().map(|partition| TopicIdPartition::new(id, PartitionId(partition))).collect()
@@ -118,7 +116,7 @@ impl Shell {
         }
     }
 
-    /// Appends and replays, as the shell does.
+    /// Appends and replays the records, and stores the replies.
     fn carry_out(&mut self, output: Output) {
         for record in &output.records {
             self.log.push(record.encode().expect("records can be encoded"));
@@ -127,7 +125,7 @@ impl Shell {
         self.replies.extend(output.replies.into_iter().map(|(token, reply)| (token.0, reply)));
     }
 
-    /// What the log alone tells.
+    /// Builds a new coordinator by replaying the log.
     fn recovered(&self) -> GroupCoordinator {
         let mut coordinator = GroupCoordinator::new(self.config.clone(), self.next_token + 2);
         for (key, value) in &self.log {
@@ -136,7 +134,7 @@ impl Shell {
         coordinator
     }
 
-    /// The coordinator crashes and comes back with what the log tells.
+    /// Simulates a crash by reloading the coordinator from the log.
     fn crash(&mut self) {
         self.coordinator = self.recovered();
         self.publish_topics();
@@ -144,7 +142,7 @@ impl Shell {
         self.carry_out(output);
     }
 
-    /// Moves the clock and does what is due on the way.
+    /// Advances the clock, firing each timer at its deadline.
     fn advance(&mut self, ms: i64) {
         let until_ms = self.now_ms + ms;
         while let Some(next_ms) = self.coordinator.next_deadline_ms().filter(|next_ms| next_ms.0 <= until_ms)
@@ -167,7 +165,7 @@ impl Shell {
         self.heartbeat_reply(context.token)
     }
 
-    /// The same, but the records cannot be appended.
+    /// Like `send`, but the append of any resulting records fails.
     fn send_in_vain(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest<'_>,
@@ -185,7 +183,7 @@ impl Shell {
     fn heartbeat_reply(&mut self, token: ReplyToken) -> ConsumerGroupHeartbeatResponse<'static> {
         match self.replies.remove(&token.0) {
             Some(GroupReply::ConsumerGroupHeartbeat(reply)) => reply,
-            other => panic!("no answer to a heartbeat: {other:?}"),
+            other => panic!("expected a heartbeat response: {other:?}"),
         }
     }
 
@@ -196,14 +194,14 @@ impl Shell {
         }
     }
 
-    /// Joins a member that wants these topics; the answer has to be good.
+    /// Joins a member that subscribes to `topics`, and asserts success.
     fn join(&mut self, member_id: &str, topics: &[&str]) -> ConsumerGroupHeartbeatResponse<'static> {
         let response = self.send(1, &joining(member_id, topics));
         assert_eq!((response.error_code, response.error_message.clone()), (0, None));
         response
     }
 
-    /// A heartbeat that says nothing but what the member owns, if that.
+    /// Sends a minimal heartbeat, optionally with the member's owned partitions.
     fn beat(
         &mut self,
         member_id: &str,
@@ -243,7 +241,7 @@ fn by_topic(partitions: &Partitions) -> Vec<TopicPartitions<'static>> {
         .collect()
 }
 
-/// The partitions of an answer's assignment, if it has one.
+/// The assigned partitions in a response, if it has an assignment.
 fn assigned(response: &ConsumerGroupHeartbeatResponse<'_>) -> Option<Partitions> {
     let topics = &response.assignment.as_ref()?.topic_partitions;
     Some(Partitions::from_topics(topics.iter().map(|topic| (topic.topic_id, topic.partitions.as_slice()))))

@@ -1,8 +1,9 @@
-//! Random groups of honest members, against what must hold at every moment.
+//! A randomized model test of the consumer group invariants.
 //!
-//! A client of the new protocol is honest: it gives partitions up before it says that it has, uses nothing that it was not given, drops everything when it is
-//! fenced, and sends heartbeats as long as it lives. Answers get lost, appends are refused, members die, leave and come back, topics come,
-//! grow and go, the coordinator crashes. Clients of the classic protocol, eager ones, come to the same group.
+//! Consumer protocol clients are well-behaved: they revoke partitions before acknowledging, use only assigned
+//! partitions, drop all of them when fenced, and send heartbeats while they run. The test loses responses,
+//! fails appends, kills, stops and restarts members, creates, grows and deletes topics, and crashes the
+//! coordinator. Eager classic clients join the same group.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +17,8 @@ use super::*;
 const CLIENTS: usize = 6;
 const CLASSIC_CLIENTS: usize = 3;
 const TOPICS: [&str; 4] = ["ant", "bee", "cat", "dog"];
-/// How often clients send heartbeats, in ms.
 const INTERVAL_MS: i64 = 5_000;
 
-/// What a client wants.
 #[derive(Debug, Clone, PartialEq)]
 enum Wish {
     Names(Vec<usize>),
@@ -28,29 +27,29 @@ enum Wish {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A client starts, if it does not run.
+    /// A client starts, unless it is running. The flag selects static membership.
     Start(usize, Wish, bool),
-    /// A client leaves properly (a static one for a while).
+    /// A client leaves gracefully (temporarily, if it is static).
     Leave(usize),
-    /// A client dies.
+    /// A client crashes.
     Kill(usize),
-    /// A client sends a heartbeat; the answer may get lost.
+    /// A client sends a heartbeat. The response is lost if the flag is set.
     Heartbeat(usize, bool),
     /// A client sends a heartbeat whose records cannot be appended.
     Refused(usize),
-    /// A client does what it was told: gives up partitions, takes on others.
+    /// A client applies the assignment that it last received.
     Apply(usize),
-    /// A client wants something else.
+    /// A client changes its subscription.
     Subscribe(usize, Wish),
-    /// A classic client starts, if it does not run and the group has members.
+    /// A classic client starts, unless it is running. It joins only if the group has members.
     StartClassic(usize),
-    /// A classic client sends a heartbeat, and joins again if it is told to.
+    /// A classic client sends a heartbeat, and rejoins if required.
     HeartbeatClassic(usize),
-    /// A classic client leaves properly (true) or dies.
+    /// A classic client leaves gracefully (true) or crashes.
     StopClassic(usize, bool),
-    /// A topic gets this many partitions more than before, or is deleted (0).
+    /// A topic grows by this many partitions, or is deleted (0).
     Topic(usize, usize),
-    /// Time passes: everybody who lives applies and sends heartbeats in time.
+    /// Time advances, while all running clients apply assignments and send heartbeats on schedule.
     Wait(i64),
     /// The coordinator crashes.
     Crash,
@@ -61,24 +60,25 @@ struct Client {
     id: String,
     instance: Option<String>,
     wish: Wish,
-    /// The wish that the coordinator has been told and has confirmed.
+    /// The subscription that the coordinator has acknowledged.
     told: Option<Wish>,
     epoch: i32,
-    /// What the client uses.
+    /// The partitions that the client consumes.
     owned: Partitions,
-    /// What it has been told to use, if it has not got around to it.
+    /// An assignment that the client has received but not applied yet.
     assignment: Option<Partitions>,
-    /// Whether the next request says everything: when joining, and after an answer did not come.
+    /// Whether the next request includes all fields, as it does when joining and after an error or a lost
+    /// response.
     full: bool,
 }
 
-/// An eager client of the classic protocol, which wants the first two topics.
+/// An eager classic protocol client that subscribes to the first two topics.
 #[derive(Debug, Clone, Default)]
 struct ClassicClient {
     id: String,
     generation_id: i32,
     owned: Partitions,
-    /// Whether it has to join (again) before it may go on.
+    /// Whether the client must join or rejoin before it can consume.
     has_to_join: bool,
 }
 
@@ -86,14 +86,14 @@ struct World {
     shell: Shell,
     clients: Vec<Option<Client>>,
     classic: Vec<Option<ClassicClient>>,
-    /// How many lives each client has had; each has its own member id.
+    /// How often each client has started. Each incarnation has its own member id.
     lives: [usize; CLIENTS],
     epochs: (i32, i32),
 }
 
 impl World {
     fn new() -> Self {
-        // A group of classic members alone stays what it is: what a classic group does is tested elsewhere.
+        // Downgrades are disabled, because classic groups are tested elsewhere.
         let config = GroupConfig {
             group_consumer_migration_policy: ConsumerGroupMigrationPolicy::Upgrade,
             ..GroupConfig::default()
@@ -170,12 +170,13 @@ impl World {
     fn heartbeat(&mut self, index: usize, lost: bool, refused: bool) {
         let Some(client) = &mut self.clients[index] else { return };
         if client.full {
-            // The answer will say everything again.
+            // The response to a full request repeats the assignment.
             client.assignment = None;
         }
         let mut request = ConsumerGroupHeartbeatRequest {
             instance_id: client.instance.clone().map(Into::into),
-            // Who is about to take on partitions does not say that it owns none: that would give them up.
+            // Omit the owned partitions while an assignment is unapplied: reporting them would release the
+            // new ones.
             topic_partitions: client.assignment.is_none().then(|| by_topic(&client.owned)),
             ..heartbeat(&client.id, client.epoch)
         };
@@ -189,7 +190,7 @@ impl World {
             request.subscribed_topic_regex = Some(regex.into());
         }
         let response = if refused { self.shell.send_in_vain(&request) } else { self.shell.send(1, &request) };
-        let client = self.clients[index].as_mut().expect("it lives");
+        let client = self.clients[index].as_mut().expect("the client is running");
         if lost {
             client.full = true;
             return;
@@ -210,14 +211,14 @@ impl World {
                 client.epoch = 0;
                 client.full = true;
             }
-            // The instance's former life has to end first; or the coordinator has trouble.
+            // The previous incarnation's session must expire first, or the append has failed.
             ErrorCode::UNRELEASED_INSTANCE_ID | ErrorCode::NOT_COORDINATOR => client.full = true,
             code => panic!("{code} for {request:?}: {:?}", response.error_message),
         }
     }
 
-    /// Gives up what is to be given up, and takes on the rest. (Real clients take on what is new only when they have given up the rest,
-    /// as this does in one step.)
+    /// Applies the pending assignment in one step. Real clients revoke partitions first and then add the new
+    /// ones.
     fn apply(&mut self, index: usize) {
         if let Some(client) = &mut self.clients[index]
             && let Some(assignment) = client.assignment.take()
@@ -233,7 +234,7 @@ impl World {
         }
     }
 
-    /// A classic client does what its background thread and its next poll do, in one step.
+    /// Simulates a classic client's heartbeat thread and its next poll in one step.
     fn classic_heartbeat(&mut self, index: usize) {
         let Some(client) = &mut self.classic[index] else { return };
         if !client.has_to_join {
@@ -252,7 +253,7 @@ impl World {
                 Some(Group::Consumer(group)) => !group.is_empty(),
                 _ => false,
             };
-            // Alone it would make a classic group.
+            // Joining an empty group would create a classic group.
             if has_members {
                 self.classic_join(index);
             }
@@ -263,7 +264,7 @@ impl World {
         let Some(client) = &mut self.classic[index] else { return };
         let joining = Joining { member_id: &client.id, topics: &TOPICS[..2], ..Joining::default() };
         let token = self.shell.classic_join(&joining);
-        let joined = self.shell.joined(token).expect("a consumer group answers at once");
+        let joined = self.shell.joined(token).expect("a consumer group responds immediately");
         assert_eq!(joined.error_code, 0);
         assert!(joined.generation_id >= client.generation_id, "the generation of {client:?} went back");
         client.id = joined.member_id.to_string();
@@ -304,7 +305,7 @@ impl World {
         }
     }
 
-    /// What must hold at every moment.
+    /// Checks the invariants that must hold after every step.
     fn check(&mut self) {
         let mut seen = BTreeSet::new();
         let consumers = self.clients.iter().flatten().map(|client| &client.owned);
@@ -330,7 +331,7 @@ impl World {
         self.epochs = epochs;
     }
 
-    /// The log alone tells the same as what is in memory.
+    /// Checks that replaying the log reproduces the in-memory state.
     fn check_recovery(&self) {
         let recovered = self.shell.recovered();
         match (self.shell.coordinator.group(GROUP), recovered.group(GROUP)) {
@@ -340,12 +341,13 @@ impl World {
         }
     }
 
-    /// When nothing happens any more, everybody comes to rest, and every partition that somebody wants is used.
+    /// Checks that without further faults the group converges and every subscribed partition is consumed.
     fn check_settles(&mut self) {
-        // Former lives are over after a session, and so is everything that hung on them; regular expressions are looked at every ten seconds.
+        // Wait for the sessions of old incarnations to expire, and for regular expressions to be refreshed
+        // (10 s).
         self.wait(60_000 + 4 * INTERVAL_MS);
         if self.clients.iter().flatten().next().is_none() {
-            // The classic ones would not start without somebody else.
+            // Classic clients do not join an empty group.
             self.classic = vec![None; CLASSIC_CLIENTS];
             self.wait(i64::from(REBALANCE_TIMEOUT_MS));
         }
@@ -376,10 +378,10 @@ impl World {
         let consumers = self.clients.iter().flatten().map(|client| &client.owned);
         let classic = self.classic.iter().flatten().map(|client| &client.owned);
         let used: BTreeSet<_> = consumers.chain(classic).flat_map(Partitions::iter).collect();
-        assert_eq!(used, wanted, "every partition that is wanted is used, and no other");
+        assert_eq!(used, wanted, "exactly the subscribed partitions are consumed");
         let before = self.shell.log.len();
         self.wait(4 * INTERVAL_MS);
-        assert_eq!(self.shell.log.len(), before, "what is at rest stays at rest");
+        assert_eq!(self.shell.log.len(), before, "a converged group writes no records");
     }
 }
 

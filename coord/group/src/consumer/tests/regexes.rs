@@ -1,4 +1,4 @@
-//! Members that subscribe with regular expressions.
+//! Tests of subscriptions with regular expressions.
 
 use coord_base::security::{
     AclBinding, Acls, Asker, Operation, PatternType, Permission, Principal, ResourceType, Rights, Rules,
@@ -78,7 +78,7 @@ fn a_clock_that_is_set_back_does_not_keep_new_topics_from_being_noticed() {
     let before = shell.log.len();
     shell.advance(10_000);
     shell.beat("a", 2, None);
-    assert_eq!(shell.log.len(), before, "one more look is enough");
+    assert_eq!(shell.log.len(), before, "one refresh is enough");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn without_new_topics_regular_expressions_rest_until_the_refresh_interval_is_ove
     assert_eq!(shell.log.len(), before);
     shell.advance(1_000);
     shell.beat("a", 1, None);
-    assert_eq!(shell.log.len(), before + 1, "the time of the look is recorded");
+    assert_eq!(shell.log.len(), before + 1, "the refresh time is recorded");
     assert_eq!(shell.group().group_epoch(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete.
+//! Tests of OffsetCommit, OffsetFetch and OffsetDelete.
 
 use protocol::ErrorCode;
 use protocol::messages::OffsetDeleteRequest;
@@ -140,7 +140,7 @@ fn a_new_topic_does_not_inherit_the_offsets_of_one_of_the_same_name() {
     let harness = harness.reloaded();
     assert_eq!(harness.fetch_as("topic", former, 0), 42);
     assert_eq!(harness.fetch_as("topic", new, 0), -1);
-    assert_eq!(harness.fetch("topic", 0), 42, "who does not say which is told");
+    assert_eq!(harness.fetch("topic", 0), 42, "a fetch without a topic id matches");
 }
 
 fn delete(harness: &mut Harness, topics: &[&str]) -> (ErrorCode, Vec<ErrorCode>) {

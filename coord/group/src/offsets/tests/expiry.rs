@@ -1,4 +1,4 @@
-//! Which offsets expire when (KIP-211), and what becomes of groups without content.
+//! Tests of offset expiration (KIP-211), and of listing, describing and deleting groups.
 
 use std::borrow::Cow;
 
@@ -38,7 +38,7 @@ fn offsets_of_a_group_that_lost_its_members_are_kept_from_that_time_on() {
     harness.leave(&[(&ids[0], None)]);
     let mut harness = harness.reloaded();
     harness.pass(RETENTION_MS - CHECK_MS);
-    assert_eq!(harness.fetch("topic", 0), 42, "the commit is older, but that does not count");
+    assert_eq!(harness.fetch("topic", 0), 42, "the older commit time is ignored");
     harness.pass(2 * CHECK_MS);
     assert_eq!(harness.fetch("topic", 0), -1);
     assert!(harness.coordinator.group(GROUP).is_none());
@@ -219,5 +219,5 @@ fn offsets_do_not_expire_by_a_wall_clock_that_has_just_jumped() {
     assert_eq!(harness.fetch("topic", 0), 42);
     harness.proven_ahead_ms = 2 * RETENTION_MS;
     harness.pass(CHECK_MS);
-    assert_eq!(harness.fetch("topic", 0), -1, "that is the time now");
+    assert_eq!(harness.fetch("topic", 0), -1, "the jump has been confirmed");
 }

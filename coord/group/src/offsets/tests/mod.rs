@@ -1,4 +1,4 @@
-//! Committed offsets: who may commit, what is kept, for how long.
+//! Tests of offset validation, storage and retention.
 
 mod commit;
 mod expiry;

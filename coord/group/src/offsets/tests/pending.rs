@@ -1,4 +1,5 @@
-//! Random logs with transactions: what counts for a partition is the last record that counts at all.
+//! A property test over random transactional logs: for each partition, the last record that is not aborted
+//! wins.
 
 use proptest::prelude::*;
 use protocol::ErrorCode;
@@ -26,7 +27,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a record of one partition says, and whose open transaction it belongs to.
+/// The model of an offset record or tombstone, with its producer id while its transaction is open.
 #[derive(Clone, Copy)]
 struct Record {
     partition: i32,
@@ -34,7 +35,7 @@ struct Record {
     open: Option<i64>,
 }
 
-/// The offset of a partition, if no open transaction is about to change it.
+/// The expected result of fetching the partition with `require_stable`.
 fn expected(log: &[Record], partition: i32) -> (i32, i64, ErrorCode) {
     let last = log.iter().rfind(|record| record.partition == partition);
     match last {

@@ -1,4 +1,4 @@
-//! Offsets belong to topic ids.
+//! Tests of the association between offsets and topic ids.
 
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ fn inform(harness: &mut Harness, view: TopicsView) {
     harness.carry_out(output);
 }
 
-/// The next coordinator, which knows `view` and has not ticked yet.
+/// Returns a reloaded coordinator that has received `view` but has not ticked yet.
 fn failed_over(harness: &Harness, view: TopicsView) -> Harness {
     let mut harness = harness.reloaded();
     inform(&mut harness, view);

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets that count when their transaction is committed.
+//! Tests of TxnOffsetCommit.
 
 use std::borrow::Cow;
 
@@ -41,7 +41,7 @@ fn an_aborted_transaction_leaves_the_offset_as_it_was() {
     harness.commit(&Commit { offset: 1, ..Commit::default() });
     harness.commit_in_transaction(7, &commit(5));
     harness.end_transaction(8, true);
-    assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)], "that was somebody else's marker");
+    assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)], "the marker is another producer's");
     harness.end_transaction(7, false);
     harness.end_transaction(7, true);
     assert_eq!(harness.fetch_stable(Some(0)), [(0, 1, ErrorCode::NONE)]);
@@ -113,7 +113,7 @@ fn members_of_a_consumer_group_commit_in_their_epoch() {
     assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
     let stale = Commit { generation_id: member.generation_id + 1, ..member.clone() };
     assert_eq!(harness.commit_in_transaction(7, &stale), ErrorCode::ILLEGAL_GENERATION);
-    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE, "it names no member");
+    assert_eq!(harness.commit_in_transaction(7, &commit(5)), ErrorCode::NONE, "no member id");
     assert_eq!(harness.commit_in_transaction(7, &Commit { version: 2, ..commit(6) }), ErrorCode::NONE);
     assert_eq!(harness.fetch_stable(Some(0)), [(0, -1, UNSTABLE)]);
     harness.end_transaction(7, true);
@@ -143,7 +143,7 @@ fn neither_offsets_nor_groups_expire_while_a_transaction_is_about_to_change_them
     assert!(harness.coordinator.group(GROUP).is_none());
     harness.commit_in_transaction(7, &commit(5));
     harness.pass(2 * RETENTION_MS);
-    assert!(harness.coordinator.group(GROUP).is_some(), "it has nothing else");
+    assert!(harness.coordinator.group(GROUP).is_some(), "the pending offset keeps the group");
     harness.end_transaction(7, true);
     assert_eq!(harness.fetch("topic", 0), 5);
 }

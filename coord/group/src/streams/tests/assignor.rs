@@ -29,7 +29,7 @@ proptest! {
     }
 }
 
-/// The last member joins the others.
+/// Checks the assignment after the last member of `processes` joins.
 fn check_join(processes: &[String], count: usize, standbys: usize) {
     let members = processes.len();
     let before = run(&processes[..members - 1], &[], count, standbys);

@@ -1,4 +1,4 @@
-//! Tests of streams groups, and the client that they share.
+//! Tests of streams groups, and their simulated client.
 
 mod assignor;
 mod layout;
@@ -70,7 +70,8 @@ fn topics_view(version: i64, topics: &[(&str, usize)]) -> TopicsView {
     TopicsView::new(version, views)
 }
 
-/// A coordinator that assigns at once, with one standby, and the topics of [`word_count`] with two partitions.
+/// Creates a coordinator with no assignment delay, one standby replica, and the topics of [`word_count`] with
+/// two partitions each.
 fn harness_with(configure: impl FnOnce(&mut GroupConfig)) -> Harness {
     let mut harness = Harness::with(|config| {
         config.set_default("streams.initial.rebalance.delay.ms", 0);
@@ -109,7 +110,8 @@ impl Harness {
         self.coordinator.streams_group(GROUP).unwrap()
     }
 
-    /// Compacts the first `prefix` records, including their tombstones, and loads the log into a new coordinator.
+    /// Compacts the first `prefix` records, including their tombstones, and loads the log into a new
+    /// coordinator.
     fn compact_and_reload(&mut self, prefix: usize) {
         let mut seen = BTreeSet::new();
         let tail = self.log.split_off(prefix.min(self.log.len()));
@@ -186,7 +188,7 @@ impl Thread {
         Commit { member_id: &self.id, generation_id: self.epoch, ..Commit::default() }
     }
 
-    /// Such as `0_0 1_0 (1_1)`, with standbys in parentheses.
+    /// Formats the tasks like `0_0 1_0 (1_1)`, with standbys in parentheses.
     fn summary(&self) -> String {
         let name = |task: &TaskId| format!("{}_{}", task.subtopology, task.partition);
         let standbys = self.tasks.standby.iter().map(|task| format!("({})", name(task)));
