@@ -1,12 +1,13 @@
-//! `brokerctl log dump`: what is in segment and index files, and whether it is sound. Works offline, on files alone.
+//! `brokerctl log dump`: prints and verifies segment and index files. It reads the files directly and needs
+//! no broker.
 //!
 //! | file | owns |
 //! |---|---|
-//! | this | the command's arguments, which files belong to a path, the exit state |
+//! | this | arguments, file discovery, the exit status |
 //! | `segment` | `.log`: batches, records, checks |
 //! | `index` | `.index` and `.timeindex`: entries, and whether they point at batches |
 //! | `aborted` | `.txnindex`: aborted transactions, and whether the segment has their markers |
-//! | `line` | every line of output, as text (in the words of `kafka-dump-log`) and as JSON |
+//! | `line` | the output lines, as text in the format of `kafka-dump-log` and as JSON |
 
 mod aborted;
 mod index;
@@ -22,12 +23,15 @@ use std::{
 use line::Line;
 use protocol::escape::EscapingWriter;
 
-/// Print segment and index files and verify their CRCs, offsets, records, index entries and aborted transactions
+/// Print segment and index files and verify their CRCs, offsets, records, index entries and aborted
+/// transactions
 ///
-/// Reads the files directly, whether the broker is stopped or running. Exits with code 1 if a file is corrupt.
+/// Reads the files directly, whether the broker is stopped or running. Exits with code 1 if a file is
+/// corrupt.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LogDumpArgs {
-    /// Files (.log, .index, .timeindex, .txnindex, and segments that were set aside), partition directories or data directories
+    /// Files (.log, .index, .timeindex, .txnindex, and segments that were set aside), partition directories
+    /// or data directories
     #[arg(required = true)]
     pub paths: Vec<PathBuf>,
     /// Print each record's offset, timestamp, key, value and headers
@@ -47,24 +51,21 @@ pub struct LogDumpArgs {
     pub to: Option<i64>,
 }
 
-/// Why a dump did not end well.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDumpError {
     /// A path could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// File or directory.
         path: PathBuf,
-        /// The system's words.
         source: io::Error,
     },
     /// Output failed.
     #[error("cannot write the dump: {0}")]
     Write(#[from] io::Error),
-    /// Nothing to dump.
+    /// The path has no segment or index files.
     #[error("no segment or index files found at {}: expected a 20-digit name ending in .log, .index, .timeindex or .txnindex", .0.display())]
     NoFiles(PathBuf),
-    /// Everything was printed, and some of it is damaged.
+    /// The dump completed, but this many files are corrupt.
     #[error("found corruption in {0} file(s)")]
     Damaged(usize),
 }
@@ -72,10 +73,10 @@ pub enum LogDumpError {
 /// Dumps to standard output.
 ///
 /// # Errors
-/// [`LogDumpError`]; also, after everything has been printed, if something is damaged.
+/// Returns a [`LogDumpError`] on an I/O error or, after everything has been printed, if a file is corrupt.
 pub fn run(args: LogDumpArgs) -> Result<(), LogDumpError> {
     match dump(&args, &mut EscapingWriter(BufWriter::new(io::stdout().lock()))) {
-        // Somebody piped us into head.
+        // The reader, such as `head`, closed the pipe.
         Err(LogDumpError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,
     }
@@ -105,14 +106,14 @@ pub fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<(), LogDumpError
     if damaged > 0 { Err(LogDumpError::Damaged(damaged)) } else { Ok(()) }
 }
 
-/// Where lines go.
+/// Writes lines as text or JSON.
 struct Output<'a, W> {
     args: &'a LogDumpArgs,
     out: &'a mut W,
 }
 
 impl<W: Write> Output<'_, W> {
-    /// Prints what `--quiet` leaves out.
+    /// Prints `line` unless `--quiet` is set.
     fn detail(&mut self, line: &Line<'_>) -> io::Result<()> {
         if self.args.quiet { Ok(()) } else { self.print(line) }
     }
@@ -145,8 +146,8 @@ fn kind_of(path: &Path) -> Option<Kind> {
     }
 }
 
-/// Whether the broker has set a file of batches aside, as in `OFFSET.log.1.damaged` or `OFFSET.salvaged.lost`.
-/// Such files repeat the offsets of the log, so they are dumped only by name.
+/// Whether the file is a quarantined segment, such as `OFFSET.log.1.damaged` or `OFFSET.salvaged.lost`. Such
+/// files duplicate offsets of the log, so they are dumped only if named explicitly.
 fn is_set_aside(path: &Path) -> bool {
     let suffix = path.file_name().and_then(|name| name.to_str()?.split('.').nth(1));
     matches!(suffix, Some("log" | "salvaged"))
@@ -158,7 +159,7 @@ fn base_offset_of(path: &Path) -> Option<i64> {
     (stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit())).then(|| stem.parse().ok())?
 }
 
-/// A file itself, or all segment and index files below a directory, in order of their names.
+/// Returns `path` if it is a file, or else all segment and index files below it, sorted by name.
 fn files_of(path: &Path) -> Result<Vec<PathBuf>, LogDumpError> {
     let read_error = |source| LogDumpError::Read { path: path.to_owned(), source };
     if !fs::metadata(path).map_err(read_error)?.is_dir() {

@@ -17,7 +17,8 @@ use super::transport::{BlockingStream, BlockingTransport};
 
 const CLIENT_ID: &str = "brokerctl";
 
-/// The transport blocks, so a future is pending only when a combinator yields, and can be polled again at once.
+/// The transport blocks, so a future is pending only when a combinator yields, and can be polled again
+/// immediately.
 fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {

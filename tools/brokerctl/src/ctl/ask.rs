@@ -1,4 +1,4 @@
-//! Questions to whoever sits at the terminal, before something goes that cannot be brought back.
+//! Confirmation prompts for irreversible operations.
 
 use std::io::{BufRead, Write, stderr};
 
@@ -6,7 +6,8 @@ use protocol::client::text::printable;
 
 use super::CtlError;
 
-/// Asks, and says whether the answer is yes. Everything else is no, also the end of the input.
+/// Prints `question` and returns whether the user confirms. Anything but `y` or `yes`, including end of
+/// input, declines.
 pub fn agrees(input: &mut dyn BufRead, question: &str) -> Result<bool, CtlError> {
     let failed = |source| CtlError::Io { what: "the terminal".to_owned(), source };
     write!(stderr(), "{} [y/N] ", printable(question)).and_then(|()| stderr().flush()).map_err(failed)?;

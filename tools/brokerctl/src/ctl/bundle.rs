@@ -1,6 +1,8 @@
-//! `brokerctl bundle`: what a bug report needs, as one text that people can read before they send it.
+//! `brokerctl bundle`: diagnostics for a bug report, as one text file that the user can review before sharing
+//! it.
 //!
-//! It is what other subcommands print. Brokers do not tell secret settings; what looks like a secret all the same, in a log for example, is hidden.
+//! The bundle consists mostly of the output of other subcommands. Brokers do not return sensitive configs.
+//! Anything else that resembles a secret, for example in a log, is redacted.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -18,10 +20,10 @@ use protocol::redact;
 use super::look::without_colours;
 use super::{Cli, CtlError, GlobalArgs, run as run_command};
 
-/// Pages of a broker's HTTP port.
+/// The paths to fetch from a broker's admin port.
 const PAGES: [&str; 4] = ["/v1/node", "/v1/shards", "/health/ready", "/metrics"];
 const MOST_PAGE_BYTES: u64 = 16 << 20;
-/// Words that stand before secrets.
+/// Keywords that typically precede a secret.
 const SECRETS: [&str; 7] = ["password", "passwd", "secret", "token", "credential", "authorization", "jaas"];
 const HIDDEN: &str = "(hidden)";
 
@@ -45,7 +47,7 @@ pub struct BundleArgs {
     lines: usize,
 }
 
-/// Runs `bundle`. What cannot be found out is part of it.
+/// Runs `bundle`. A failure to collect a section is recorded in that section.
 pub fn run(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let Some(path) = &args.output else { return write(args, global, out).map_err(CtlError::stdout) };
     let failed = |source| CtlError::Io { what: path.display().to_string(), source };
@@ -92,7 +94,7 @@ fn section(out: &mut dyn Write, title: &str, text: &str) -> io::Result<()> {
     writeln!(out, "\n==== {}\n{}", printable(title), printable_lines(without_secrets(text).trim_end()))
 }
 
-/// What another command prints, or why it fails.
+/// Runs a subcommand and returns its output, followed by its error if it fails.
 fn printed(line: &[String], global: &GlobalArgs) -> String {
     let words = std::iter::once("brokerctl").chain(line.iter().map(String::as_str));
     let mut cli = match Cli::try_parse_from(words) {
@@ -109,7 +111,7 @@ fn printed(line: &[String], global: &GlobalArgs) -> String {
     text
 }
 
-/// One page, without the head of the answer.
+/// Sends an HTTP GET request and returns the response body.
 fn get(address: &str, page: &str) -> io::Result<String> {
     const PATIENCE: Duration = Duration::from_secs(10);
     let target = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
@@ -134,7 +136,7 @@ fn tail(path: &PathBuf, count: usize) -> io::Result<String> {
     Ok(Vec::from(last).join("\n"))
 }
 
-/// The text without what looks like a password, a token or a key.
+/// Redacts anything that resembles a password, a token or a PEM block.
 fn without_secrets(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut is_in_key = false;
@@ -158,7 +160,8 @@ fn without_secrets(text: &str) -> String {
     shown
 }
 
-/// The line up to where a secret may begin.
+/// Redacts the rest of the line after a secret keyword and a separator, unless it has only numbers, booleans
+/// and nulls.
 fn without_secret(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let named = SECRETS.iter().filter_map(|word| Some(lower.find(word)? + word.len())).min();

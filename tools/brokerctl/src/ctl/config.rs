@@ -21,13 +21,12 @@ Examples:
   brokerctl config set group workers share.delivery.count.limit=3
   brokerctl config unset topic orders retention.ms";
 
-/// Characters in a line of a setting's explanation.
+/// The line width of a config's documentation, in characters.
 const DOCUMENTATION_WIDTH: usize = 100;
 
-/// How the defaults of all brokers are named on the command line.
+/// The resource name on the command line for the cluster-wide broker defaults.
 const ALL_BROKERS: &str = "all";
 
-/// What to do with configuration.
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum ConfigCommand {
@@ -42,7 +41,7 @@ pub enum ConfigCommand {
     Unset(UnsetArgs),
 }
 
-/// Whose configuration.
+/// Arguments that identify a config resource.
 #[derive(Debug, Args)]
 struct Whose {
     /// Resource type
@@ -122,7 +121,6 @@ fn parse_change(text: &str) -> Result<ConfigChange, String> {
     Ok(ConfigChange { name: name.to_owned(), operation, value: value.to_owned() })
 }
 
-/// Runs a configuration command.
 pub fn run(command: &ConfigCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     match command {
         ConfigCommand::Get(args) => get(args, global, out),
@@ -142,7 +140,7 @@ fn get(args: &GetArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), C
     let resource = args.whose.resource()?;
     let mut client = global.client()?;
     if resource.kind == ResourceKind::Topic {
-        // Says which topic was probably meant.
+        // For an unknown topic, this fails with a suggestion of a similar name.
         client.topic(&resource.name, false)?;
     }
     let mut entries = client.describe_configs(&resource, args.verbose || global.json)?;
@@ -191,7 +189,7 @@ fn write_verbose(entry: &ConfigEntry, out: &mut dyn Write) -> std::io::Result<()
     writeln!(out, "{} = {}", printable(&entry.name), printable(&value_text(entry)))?;
     let fixed = if entry.is_read_only { ", read-only" } else { "" };
     writeln!(out, "  type: {}, source: {}{fixed}", entry.kind, entry.source)?;
-    // Below the resource's own value: what would hold without it, down to the default.
+    // List the fallback values in order of precedence, down to the default.
     for (name, value, source) in entry.synonyms.iter().skip(usize::from(entry.is_set())) {
         let value = value.as_deref().unwrap_or("(none)");
         writeln!(out, "  fallback: {} = {} ({source})", printable(name), printable(value))?;

@@ -1,6 +1,7 @@
-//! `brokerctl dev`: a cluster of a few brokers on this machine, for trying things out. It goes on when the terminal is closed.
+//! `brokerctl dev`: a local development cluster. Its brokers keep running after the terminal is closed.
 //!
-//! A folder has all of it: `dev.json` (how many nodes, and where they listen), `secret`, and for each node `N/data`, `N/log`, `N/pid` and `N/ready.json`.
+//! One directory holds all state: `dev.json` (the node count and first port), `secret`, and for each node
+//! `N/data`, `N/log`, `N/pid` and `N/ready.json`.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
@@ -20,16 +21,15 @@ use super::{CtlError, GlobalArgs, ask};
 
 const FILE: &str = "dev.json";
 const LOOK: Duration = Duration::from_millis(50);
-/// Nothing takes so long, unless it is broken.
+/// How long to wait for a node to start or stop.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// From a node's port for clients to that for other nodes.
+/// The offset of a node's inter-node port from its client port.
 const CLUSTER_PORTS: u16 = 10_000;
-/// And to that for HTTP: with the default port it is 9644.
+/// The offset of a node's admin port from its client port. The default of 9092 yields 9644.
 const ADMIN_PORTS: u16 = 552;
-/// Lines of a log that are shown of a node that has ended.
+/// The number of log lines shown when a node fails to start.
 const LAST_WORDS: usize = 5;
 
-/// What to do with it.
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
     /// Start all stopped nodes and wait until they are ready
@@ -48,7 +48,7 @@ pub enum DevCommand {
     },
 }
 
-/// Where it is.
+/// The location of the cluster's directory.
 #[derive(Debug, Args)]
 pub struct FolderArgs {
     /// Directory for the cluster's data and logs [default: ~/.local/share/brokerctl/dev]
@@ -81,7 +81,7 @@ pub struct StartArgs {
     broker: Option<PathBuf>,
 }
 
-/// What the folder keeps of it.
+/// The contents of `dev.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Shape {
     nodes: u16,
@@ -97,7 +97,6 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> CtlError + '_ {
     move |source| CtlError::Io { what: path.display().to_string(), source }
 }
 
-/// Runs `dev`.
 pub fn run(
     command: &DevCommand,
     global: &GlobalArgs,
@@ -146,7 +145,7 @@ impl FolderArgs {
         let dir = self.dir.clone().or_else(|| Some(data()?.join("brokerctl/dev")));
         let dir =
             dir.ok_or_else(|| CtlError::Usage("cannot determine the home directory; use --dir".to_owned()))?;
-        // The nodes have another working directory, perhaps.
+        // The nodes may have a different working directory.
         std::path::absolute(&dir).map_err(failed(&dir))
     }
 }
@@ -165,7 +164,7 @@ impl Dev {
         Ok(Dev { dir, shape })
     }
 
-    /// The cluster of the folder, which is made if there is none.
+    /// Opens the cluster in the directory, or creates one if the directory is empty or missing.
     fn begin(args: &StartArgs) -> Result<Dev, CtlError> {
         let dir = args.folder.dir()?;
         if dir.join(FILE).exists() {
@@ -188,7 +187,7 @@ impl Dev {
         }
         fs::create_dir_all(&dir).map_err(failed(&dir))?;
         let shape = Shape { nodes: args.nodes.unwrap_or(1), port: args.port.unwrap_or(9092) };
-        // Wherever it is, it is no part of a repository.
+        // The directory may be inside a Git repository.
         fs::write(dir.join(".gitignore"), "*\n").map_err(failed(&dir))?;
         let secret = dir.join("secret");
         File::options()
@@ -218,7 +217,8 @@ impl Dev {
         self.shape.port + node - 1
     }
 
-    /// The process of a node, if it runs. The number may belong to somebody else by now.
+    /// Returns the node's pid if it is running. Checks the command line, because the pid may have been
+    /// reused.
     fn pid(&self, node: u16) -> Option<u32> {
         let home = self.home(node);
         let pid: u32 = fs::read_to_string(home.join("pid")).ok()?.trim().parse().ok()?;
@@ -269,7 +269,7 @@ impl Dev {
         if self.shape.nodes > 1 {
             let voter = |node| format!("{node}@127.0.0.1:{}", self.port(node) + CLUSTER_PORTS);
             let voters: Vec<String> = self.nodes().map(voter).collect();
-            // With two nodes both would have to be up for two replicas: one is enough then.
+            // With two nodes, `min.insync.replicas` is 1, so that writes do not require both to be up.
             let replicas = self.shape.nodes.min(3);
             for setting in [
                 format!("controller_quorum_voters={}", voters.join(",")),
@@ -282,18 +282,19 @@ impl Dev {
             }
         }
         let errors = log.try_clone().map_err(failed(&home))?;
-        // In a group of its own, so that Ctrl-C at this terminal is not for it.
+        // A separate process group keeps Ctrl-C in this terminal from reaching the broker.
         let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).process_group(0).spawn();
         let child = child.map_err(failed(program))?;
         fs::write(home.join("pid"), format!("{}\n", child.id())).map_err(failed(&home))
     }
 
-    /// Stops those that run, one after the other, so that each can hand over what it leads. Answers how many.
+    /// Stops the running nodes one at a time, so that each can transfer its leaderships. Returns the number
+    /// stopped.
     fn stop(&self) -> Result<usize, CtlError> {
         let mut stopped = 0;
         for node in self.nodes() {
             let Some(pid) = self.pid(node) else { continue };
-            // Every shell has it, also where there is no program of this name.
+            // Use the shell builtin, because a `kill` executable may not be installed.
             let told = Command::new("sh").args(["-c", "kill \"$0\"", &pid.to_string()]).status();
             told.map_err(failed(Path::new("sh")))?;
             let deadline = Instant::now() + PATIENCE;

@@ -1,4 +1,4 @@
-//! `brokerctl disk`: works on the list of directories in a broker's primary data directory.
+//! `brokerctl disk`: shows and edits the directory list in a broker's primary data directory.
 
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -22,7 +22,8 @@ pub enum DiskCommand {
     },
     /// Use a failed directory again, with its data, from the next start on. The broker must be stopped
     Retry(Target),
-    /// Give up the data of an offline directory: its replicas start empty and copy from their leaders. The broker must be stopped
+    /// Give up the data of an offline directory: its replicas start empty and copy from their leaders. The
+    /// broker must be stopped
     Replace {
         #[command(flatten)]
         target: Target,
@@ -41,7 +42,6 @@ pub struct Target {
     directory: PathBuf,
 }
 
-/// Runs a `disk` subcommand.
 pub fn run(command: &DiskCommand, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let (target, state, text) = match command {
         DiskCommand::List { data_dir } => return show(&read(data_dir)?, global, out),

@@ -1,4 +1,4 @@
-//! How keys and values are written as text, and read from it.
+//! Text encodings of keys and values.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::raw_json::RawJson;
 
-/// What the bytes of a key or value mean.
+/// The interpretation of the bytes of a key or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Encoding {
     /// Text, unchanged
@@ -26,7 +26,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// A record's bytes as text for people.
+    /// Converts a key or value to text.
     pub fn show<'a>(self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         match self {
             Encoding::String => Ok(bytes.into()),
@@ -37,7 +37,8 @@ impl Encoding {
         }
     }
 
-    /// A record's bytes as JSON text on one line. Numbers keep their digits and objects the order of their keys.
+    /// A record's bytes as JSON text on one line. Numbers keep their digits and objects the order of their
+    /// keys.
     pub fn to_json_text(self, bytes: Option<&[u8]>) -> Result<String, String> {
         match (self, bytes) {
             (Encoding::Json | Encoding::Schema, Some(bytes)) => Ok(parse_json(bytes)?.compact()),
@@ -45,7 +46,8 @@ impl Encoding {
         }
     }
 
-    /// Bytes as a JSON scalar, or as `{"hex": …}` if they should be text and are not. Embedded JSON becomes a string; see [`Encoding::to_json_text`].
+    /// Bytes as a JSON scalar, or as `{"hex": …}` if they should be text and are not. Embedded JSON becomes a
+    /// string; see [`Encoding::to_json_text`].
     pub fn to_json(self, bytes: Option<&[u8]>) -> Result<Value, String> {
         let Some(bytes) = bytes else {
             return Ok(Value::Null);
@@ -61,7 +63,7 @@ impl Encoding {
         }
     }
 
-    /// The bytes that `text` stands for.
+    /// Parses `text` into the bytes of a key or value.
     pub fn read(self, text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
         match self {
             Encoding::String => Ok(text.into()),
@@ -75,7 +77,7 @@ impl Encoding {
         }
     }
 
-    /// The bytes that a JSON value stands for: the inverse of [`Encoding::to_json_text`].
+    /// Converts a JSON value to bytes: the inverse of [`Encoding::to_json_text`].
     pub fn read_json(self, value: RawJson<'_>) -> Result<Option<Vec<u8>>, String> {
         if value.is_null() {
             return Ok(None);
@@ -156,7 +158,7 @@ mod tests {
             (Encoding::Int32, "3000000000"),
             (Encoding::Int64, "x"),
         ] {
-            assert!(encoding.read(text.as_bytes()).is_err(), "{encoding:?} took {text}");
+            assert!(encoding.read(text.as_bytes()).is_err(), "{encoding:?} accepted {text}");
         }
         assert!(Encoding::Int64.show(b"1234").is_err_and(|reason| reason.contains("8 bytes")));
     }

@@ -1,4 +1,4 @@
-//! Why a command failed, with which exit code, and what to do about it.
+//! Command errors, with their exit codes and hints.
 
 use std::io;
 
@@ -10,36 +10,34 @@ use crate::log_dump::LogDumpError;
 
 const STDOUT: &str = "standard output";
 
-/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CtlError {
-    /// Talking to the broker failed.
+    /// A request to a broker failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Looking into files failed, or something in them is damaged.
+    /// `log dump` could not read a file, or found damage.
     #[error(transparent)]
     LogDump(#[from] LogDumpError),
-    /// An option does not fit.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// What was read is not as it should be.
+    /// The input or the stored data is invalid.
     #[error("{0}")]
     Data(String),
-    /// It would do harm, or cannot be done now.
+    /// The operation is unsafe, or impossible in the current state.
     #[error("{0}")]
     Refused(String),
-    /// What was asked for does not exist.
+    /// The requested resource does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// A server that speaks another protocol than Kafka's cannot be reached.
+    /// A non-Kafka server is unreachable.
     #[error("{0}")]
     Unreachable(String),
-    /// Writing records stopped before the end of the input.
+    /// Producing failed before the end of the input.
     #[error("{cause}; {}", written_text(*.written))]
     Partly {
-        /// Why.
         cause: Box<CtlError>,
-        /// Records that have been written.
+        /// The number of records produced before the failure.
         written: u64,
     },
     /// A command failed, and its user needs to know what it had changed by then.
@@ -47,15 +45,14 @@ pub enum CtlError {
     WithOutcome {
         /// The failure, which determines the exit code.
         cause: Box<CtlError>,
-        /// What was changed.
+        /// Describes the state that the command leaves behind.
         outcome: &'static str,
     },
-    /// A file or stream failed.
+    /// An I/O error on a file or stream.
     #[error("{what}: {source}")]
     Io {
-        /// Which.
+        /// The file, stream or operation that failed.
         what: String,
-        /// How.
         source: io::Error,
     },
 }
@@ -135,7 +132,7 @@ impl CtlError {
         }
     }
 
-    /// What may help, if there is something that the message does not say.
+    /// A suggested remedy, if the message does not already contain one.
     pub fn advice(&self) -> Option<&'static str> {
         let error = match self {
             CtlError::Client(error) => error,

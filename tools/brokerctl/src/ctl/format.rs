@@ -1,4 +1,4 @@
-//! The verbs of `consume --format`: kcat's, and some more.
+//! The format specifiers of `consume --format`, which extend kcat's.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -8,7 +8,7 @@ use protocol::records::Record;
 
 use super::time::utc_text;
 
-/// What the verbs mean, for `--help`.
+/// The `--help` text for the specifiers.
 pub const VERBS: &str = "\
 Format specifiers:
   %t topic      %p partition   %o offset    %T timestamp (ms)    %D timestamp (date and time in UTC)
@@ -19,7 +19,7 @@ Format specifiers:
 %k and %s are decoded according to --key-type and --value-type; --null sets the text for null.
 On a terminal, control characters other than tab and newline are escaped. Files and pipes get them unchanged.";
 
-/// One piece of a format.
+/// Literal text or one specifier of a format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(Vec<u8>),
@@ -41,26 +41,24 @@ enum Piece {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Format(Vec<Piece>);
 
-/// A record with its key and value as they are to be shown.
+/// A record prepared for formatting, with its key and value converted to text.
 #[derive(Debug, Clone)]
 pub struct Shown<'a> {
     pub topic: &'a str,
-    /// The partition's number.
     pub partition: i32,
-    /// The record as it is.
     pub record: &'a Record<'a>,
-    /// The key as text; `None`: null.
+    /// The key as text, or `None` if it is null.
     pub key: Option<Cow<'a, [u8]>>,
-    /// The value as text; `None`: null.
+    /// The value as text, or `None` if it is null.
     pub value: Option<Cow<'a, [u8]>>,
-    /// What stands for null.
+    /// The text to print for null.
     pub null: &'a [u8],
     /// Whether control characters are escaped.
     pub is_for_terminal: bool,
 }
 
 impl Shown<'_> {
-    /// Bytes of the record, as they may be written.
+    /// Escapes `bytes` if the output is a terminal.
     fn part<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
         if self.is_for_terminal { harmless(bytes) } else { bytes.into() }
     }
@@ -70,7 +68,7 @@ impl Shown<'_> {
     }
 }
 
-/// Text without what steers a terminal; bytes that are no text as `\xHH`.
+/// Escapes control characters other than newline and tab, and writes invalid UTF-8 as `\xHH`.
 fn harmless(bytes: &[u8]) -> Cow<'_, [u8]> {
     let is_harmful = |char: char| is_unprintable(char) && char != '\n' && char != '\t';
     if std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(is_harmful)) {
@@ -90,7 +88,7 @@ fn harmless(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 impl Format {
-    /// Parses a format; the error names the verb or escape that does not exist.
+    /// Parses a format. The error names the invalid specifier or escape.
     pub fn parse(text: &str) -> Result<Format, String> {
         let mut pieces = Vec::new();
         let mut plain: Vec<u8> = Vec::new();
@@ -156,7 +154,7 @@ impl Format {
                 }
                 Piece::Header(name) => {
                     let wanted = record.headers.clone().filter(|header| header.key == name.as_bytes());
-                    // As Kafka's Headers.lastHeader: a later header of the same name takes the earlier one's place.
+                    // As in Kafka's `Headers.lastHeader`, the last header with the name wins.
                     if let Some(header) = wanted.last() {
                         out.write_all(&shown.part_or_null(header.value))?;
                     }
@@ -184,7 +182,7 @@ fn verb_piece(verb: char) -> Option<Piece> {
     })
 }
 
-/// The name in `%H{name}`, whose first two characters have been read.
+/// Parses the `{name}` that follows `%H`.
 fn header_name(chars: &mut std::str::Chars<'_>) -> Result<String, String> {
     let rest = chars.as_str();
     let name = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
@@ -193,7 +191,7 @@ fn header_name(chars: &mut std::str::Chars<'_>) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-/// The byte of the escape whose backslash has been read.
+/// Parses the escape sequence that follows a backslash.
 fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     match chars.next() {
         Some('n') => Ok(b'\n'),
@@ -212,7 +210,7 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     }
 }
 
-/// Reads an option that is one byte, such as a delimiter.
+/// Parses a single-byte option, such as a delimiter.
 pub fn one_byte(text: &str) -> Result<u8, String> {
     match unescape(text)?[..] {
         [byte] => Ok(byte),
@@ -220,7 +218,7 @@ pub fn one_byte(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Reads escapes in an option such as a key separator.
+/// Expands the escape sequences in an option, such as a key separator.
 pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut chars = text.chars();
@@ -252,8 +250,8 @@ mod tests {
             [RecordHeader { key: b"a", value: Some(b"1") }, RecordHeader { key: b"b", value: None }];
         builder.append(1234, key, value, &headers);
         let bytes = builder.build().expect("builds");
-        let batch = BatchView::parse(&bytes).expect("sound");
-        let record = RecordIter::new(&batch, batch.payload()).next().expect("one").expect("sound");
+        let batch = BatchView::parse(&bytes).expect("valid batch");
+        let record = RecordIter::new(&batch, batch.payload()).next().expect("one").expect("valid record");
         let mut out = Vec::new();
         let format = Format::parse(format).expect("valid");
         let shown = Shown {
@@ -265,7 +263,7 @@ mod tests {
             null: b"~",
             is_for_terminal,
         };
-        format.write(&shown, &mut out).expect("a vector takes everything");
+        format.write(&shown, &mut out).expect("writing to a Vec cannot fail");
         out
     }
 
@@ -278,7 +276,7 @@ mod tests {
         assert_eq!(
             write("\\x1b[1m%s", None, Some(b"bold"), true),
             b"\x1b[1mbold",
-            "the format is the user's own"
+            "the format itself is not escaped"
         );
     }
 

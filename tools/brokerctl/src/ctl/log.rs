@@ -1,4 +1,5 @@
-//! `brokerctl log verify` and `log repair`: finds damaged replicas, and gives up on records that no replica has.
+//! `brokerctl log verify` and `log repair`: finds damaged replicas, and accepts the loss of records that no
+//! replica has.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -38,7 +39,7 @@ pub struct RepairArgs {
     force: bool,
 }
 
-/// What is wrong with a replica, in words.
+/// Describes a replica's damage for display.
 pub fn damage_text(replica: &DamagedReplica) -> String {
     let ranges: Vec<String> = replica.ranges.iter().map(DamagedRange::to_string).collect();
     match &replica.offline_reason {
@@ -48,7 +49,6 @@ pub fn damage_text(replica: &DamagedReplica) -> String {
     }
 }
 
-/// The same as JSON.
 pub fn damage_json(replica: &DamagedReplica) -> Value {
     json!({
         "topic": replica.partition.topic, "partition": replica.partition.partition, "broker": replica.broker,
@@ -66,7 +66,7 @@ fn range_json(range: &DamagedRange) -> Value {
     json!({ "kind": kind, "start_offset": range.start, "end_offset": range.end })
 }
 
-/// The replicas of the chosen partitions, each with its broker.
+/// Returns the replicas of the selected partitions, as pairs of partition and broker id.
 fn replicas(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
     let (topics, chosen): (Vec<Topic>, _) = match choices {
         [] => {
@@ -108,7 +108,8 @@ fn damaged(
     Ok(damaged)
 }
 
-/// The same once the leaders have salvaged their corrupt segments, or after `timeout`. Until then it is unknown which records are lost.
+/// Returns the damaged replicas once the leaders have salvaged their corrupt segments, or after `timeout`.
+/// Until then it is unknown which records are lost.
 fn damaged_after_salvage(
     client: &mut Client,
     replicas: &[(TopicPartition, i32)],
@@ -130,7 +131,6 @@ fn is_salvaging(replica: &DamagedReplica) -> bool {
         && replica.ranges.iter().any(|range| range.kind == DamageKind::Corrupt)
 }
 
-/// Runs `log verify`.
 pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let (replicas, up) = (replicas(&mut client, &args.topics)?, client.brokers()?);
@@ -205,7 +205,6 @@ pub fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     }
 }
 
-/// Runs `log repair`.
 pub fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let replicas = replicas(&mut client, &args.topics)?;

@@ -1,14 +1,13 @@
-//! What the terminal can show that the output goes to. A file or a pipe gets plain text, whatever its width.
+//! Terminal capabilities: width and color. A file or a pipe gets plain text of unlimited width.
 
 use std::io::{IsTerminal, stderr, stdin, stdout};
 use std::sync::OnceLock;
 
-/// How output may look.
+/// The display capabilities of an output stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Look {
-    /// So many characters fit in a line; none: as many as there are.
+    /// The terminal's width, or `None` if it is unlimited.
     pub columns: Option<usize>,
-    /// Whether colours help.
     pub has_colours: bool,
 }
 
@@ -18,7 +17,7 @@ const RED: &str = "\x1b[31m";
 const BOLD: &str = "\x1b[1m";
 const PLAIN: &str = "\x1b[0m";
 
-/// Looks at the terminal, once, before anything is written.
+/// Detects the capabilities of standard output. Must be called before any output.
 pub fn find_out() {
     let is_terminal = stdout().is_terminal();
     let columns = terminal_size::terminal_size_of(stdout()).map(|(width, _)| usize::from(width.0));
@@ -29,29 +28,27 @@ pub fn find_out() {
     let _ = LOOK.set(look);
 }
 
-/// As <https://no-color.org> has it.
+/// Follows <https://no-color.org>.
 fn allows_colours() -> bool {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     !is_set("NO_COLOR") && std::env::var_os("TERM").is_none_or(|terminal| terminal != "dumb")
 }
 
-/// How standard output may look. Plain where nobody has looked, as in tests.
+/// The style of standard output. It is plain if `detect` has not run, as in tests.
 pub fn look() -> Look {
     LOOK.get().copied().unwrap_or_default()
 }
 
-/// Whether a person types the input and sees the output, so that there is somebody to ask.
+/// Whether all standard streams are terminals, so that the user can be prompted.
 pub fn is_conversation() -> bool {
     stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal()
 }
 
 impl Look {
-    /// Something that is wrong.
     pub fn bad(self, text: &str) -> String {
         self.with(RED, text)
     }
 
-    /// A heading.
     pub fn strong(self, text: &str) -> String {
         self.with(BOLD, text)
     }
@@ -61,12 +58,12 @@ impl Look {
     }
 }
 
-/// Output of a command as plain text.
+/// Removes the ANSI codes that this module adds.
 pub fn without_colours(text: &str) -> String {
     [RED, BOLD, PLAIN].iter().fold(text.to_owned(), |text, code| text.replace(code, ""))
 }
 
-/// `brokerctl:` in front of an error.
+/// The `brokerctl:` prefix of error messages, red on a terminal.
 pub fn error_prefix() -> String {
     let look = Look { columns: None, has_colours: stderr().is_terminal() && allows_colours() };
     look.bad("brokerctl:")

@@ -1,4 +1,4 @@
-//! `brokerctl man`: manual pages, made from the same words as `--help`.
+//! `brokerctl man`: generates man pages from the `--help` text.
 
 use std::fs;
 use std::io::Write;

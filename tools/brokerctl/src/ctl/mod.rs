@@ -1,4 +1,5 @@
-//! `brokerctl`: topics, groups, configuration and the cluster, and records in and out, from a shell.
+//! The `brokerctl` command line: manages topics, groups, configs and the cluster, and produces and consumes
+//! records.
 //!
 //! | file | owns |
 //! |---|---|
@@ -6,21 +7,21 @@
 //! | `log`, `rebuild` | `log verify` and `log repair`; `log rebuild` |
 //! | `security/` | `user`, `acl` and `quota` |
 //! | `schema/` | the schema registry, and records with schemas |
-//! | `profile` | connections that are written down |
-//! | `produce/` | lines to records |
-//! | `consume/` | records to lines, alone or in a group |
-//! | `format`, `encoding`, `raw_json` | the verbs of `consume --format`; bytes as text; JSON kept as it is written |
+//! | `profile` | saved connection profiles |
+//! | `produce/` | produces input lines as records |
+//! | `consume/` | prints records, with manual assignment or as a group member |
+//! | `format`, `encoding`, `raw_json` | the specifiers of `consume --format`; text encodings of bytes; lossless JSON |
 //! | `migrate/` | topics and groups from another cluster |
-//! | `pattern` | names as people choose them |
-//! | `time` | points in time as people write them |
-//! | `table`, `progress`, `look`, `ask` | tables and progress for people, what their terminal can show, questions to them |
+//! | `pattern` | name patterns |
+//! | `time` | parsing and formatting of timestamps |
+//! | `table`, `progress`, `terminal`, `prompt` | tables, progress lines, terminal capabilities, confirmation prompts |
 //! | `output` | keeps control characters and secrets out of the output |
-//! | `dev`, `bundle` | a cluster for trying things out; what a bug report needs |
-//! | `znodes` | the tree of ZooKeeper's clients |
+//! | `dev`, `bundle` | a local development cluster; diagnostics for a bug report |
+//! | `znodes` | the ZooKeeper-compatible znode tree |
 //! | `generate/` | alert rules for Prometheus, and a dashboard for Grafana |
 //! | `man` | manual pages |
 //! | `signals` | graceful termination |
-//! | `error` | exit codes, and what to do about a failure |
+//! | `error` | errors, with their exit codes and hints |
 //!
 //! `log dump` is [`crate::log_dump`].
 
@@ -121,7 +122,7 @@ pub struct GlobalArgs {
 impl GlobalArgs {
     fn client(&self) -> Result<Client, CtlError> {
         let cluster = self.connect.cluster()?;
-        // Nobody has said for this command where it goes.
+        // The cluster comes from the current profile rather than the command line, so show which one it is.
         if let Some(name) = cluster.profile_in_use.filter(|_| io::stderr().is_terminal()) {
             notice!("profile {name}: {}", cluster.bootstrap.join(","));
         }
@@ -205,8 +206,8 @@ enum Command {
 }
 
 impl Command {
-    /// Whether the output is data that a file or a program must get byte for byte. On a terminal, `consume` escapes the records itself,
-    /// and keeps the escape sequences of `--format`.
+    /// Whether the output is data that a file or a program must get byte for byte. On a terminal, `consume`
+    /// escapes the records itself, and keeps the escape sequences of `--format`.
     fn writes_raw_data(&self, global: &GlobalArgs) -> bool {
         match self {
             Command::Consume(_) => !global.json,
@@ -255,12 +256,12 @@ pub fn main() -> ExitCode {
         run(&cli, &mut io::stdin().lock(), &mut out).and_then(|()| out.flush().map_err(CtlError::stdout));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read our output has enough: 'brokerctl consume … | head' is no failure.
+        // The reader closed the pipe, as in 'brokerctl consume … | head', which is not a failure.
         Err(error) if error.is_stdout_closed() && !cli.command.works_while_printing() => ExitCode::SUCCESS,
         Err(error) => {
-            // What was read before the failure is shown all the same.
+            // Flush the output that preceded the error.
             let _ = out.flush();
-            // Names and the broker's own words are among it.
+            // The message can contain untrusted names and text from the broker.
             eprintln!("{} {}", look::error_prefix(), output::safe_line(&error.to_string()));
             if let Some(advice) = error.advice() {
                 eprintln!("  hint: {advice}");
@@ -270,7 +271,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs one command; `input` stands for standard input and `out` for standard output.
+/// Runs one command, with `input` as standard input and `out` as standard output.
 pub fn run(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Result<(), CtlError> {
     match cli.command.writes_raw_data(&cli.global) {
         true => dispatch(cli, input, out),

@@ -1,7 +1,7 @@
-//! Keeps control characters and secrets out of what commands print.
+//! Keeps control characters and secrets out of command output.
 //!
-//! Standard output passes through an `EscapingWriter` unless it is [raw data](super::Command::writes_raw_data). Lines on standard error
-//! use `notice!`.
+//! Standard output passes through an `EscapingWriter` unless it is [raw
+//! data](super::Command::writes_raw_data). Lines on standard error use `notice!`.
 
 use protocol::escape::printable;
 use protocol::redact;

@@ -1,22 +1,22 @@
-//! Names as people choose them: one name, several by `*` and `?`, or by a regular expression between slashes.
+//! Name patterns on the command line: a literal name, a glob with `*` and `?`, or a regular expression
+//! between slashes.
 
 use std::fmt;
 
 use coord::pattern::NamePattern;
 
-/// Which names are meant.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     text: String,
-    /// None: the text is a name.
+    /// `None` for a literal name.
     names: Option<NamePattern>,
 }
 
 impl Pattern {
-    /// Reads one from the command line: `orders`, `orders-*` or `/orders-[0-9]+/`.
+    /// Parses `orders`, `orders-*` or `/orders-[0-9]+/`.
     ///
     /// # Errors
-    /// What is wrong with a regular expression.
+    /// Fails if the regular expression is invalid.
     pub fn parse(text: &str) -> Result<Pattern, String> {
         let regex = text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
         let names = match regex {
@@ -29,12 +29,11 @@ impl Pattern {
         Ok(Pattern { text: text.to_owned(), names })
     }
 
-    /// The name, if it stands for one only.
+    /// Returns the name if the pattern is a literal.
     pub fn name(&self) -> Option<&str> {
         self.names.is_none().then_some(self.text.as_str())
     }
 
-    /// Whether it stands for this name.
     pub fn matches(&self, name: &str) -> bool {
         match &self.names {
             Some(names) => names.is_match(name),
@@ -42,7 +41,8 @@ impl Pattern {
         }
     }
 
-    /// Whether it was typed with such a beginning: names that begin with it are asked for on purpose.
+    /// Whether the pattern's text starts with `prefix`, which shows that names with that prefix are selected
+    /// deliberately.
     pub fn begins_with(&self, beginning: &str) -> bool {
         self.text.trim_start_matches('/').starts_with(beginning)
     }
@@ -54,7 +54,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// `*` stands for any text, `?` for one character.
+/// `*` matches any text, and `?` one character.
 fn of_glob(glob: &str) -> String {
     let mut regex = String::from("(?s)");
     for character in glob.chars() {

@@ -1,4 +1,4 @@
-//! `brokerctl profile`: connections that are written down once, and chosen by name.
+//! `brokerctl profile`: named, saved connection settings.
 
 use std::io::Write;
 use std::path::absolute;
@@ -20,13 +20,13 @@ Connection settings, in order of precedence:
 Profiles are stored in ~/.config/broker/profiles.toml, or in the file named by BROKERCTL_PROFILES.
 'bench' reads the same file.";
 
-/// What to do with profiles.
 #[derive(Debug, Subcommand)]
 #[command(after_help = NOTES)]
 pub enum ProfileCommand {
     /// List profiles and mark the current one
     List,
-    /// Create or update a profile from --bootstrap and --command-config: 'profile set staging --bootstrap broker-1:9093'
+    /// Create or update a profile from --bootstrap and --command-config: 'profile set staging --bootstrap
+    /// broker-1:9093'
     Set(NameArgs),
     /// Set the current profile, which applies to commands without connection options
     Use(UseArgs),
@@ -34,7 +34,7 @@ pub enum ProfileCommand {
     Remove(NameArgs),
 }
 
-/// Which profile.
+/// Arguments that name a profile.
 #[derive(Debug, Args)]
 pub struct NameArgs {
     /// Profile name
@@ -99,7 +99,7 @@ fn set(mut profiles: Profiles, name: &str, global: &GlobalArgs) -> Result<String
     let bootstrap = global.connect.bootstrap.as_ref().map(|list| list.join(","));
     let mut profile = Profile { bootstrap, command_config: None };
     if let Some(file) = &global.connect.command_config {
-        // A mistake shows now, and not when the profile is needed.
+        // Validate the file now rather than when the profile is first used.
         client_security::Settings::read(file)?;
         let file =
             absolute(file).map_err(|source| CtlError::Io { what: file.display().to_string(), source })?;
@@ -132,7 +132,8 @@ fn choose(mut profiles: Profiles, name: Option<&str>) -> Result<String, CtlError
 
 fn remove(mut profiles: Profiles, name: &str) -> Result<String, CtlError> {
     if !profiles.remove(name) {
-        // Says which there are, or that this one is a file of its own.
+        // An unknown name fails here with the list of profiles. Otherwise the profile is defined by a
+        // separate file.
         let file = profiles.get(name)?.command_config.unwrap_or_default();
         return Err(CtlError::Refused(format!(
             "profile '{name}' is defined by the file {}; delete that file to remove it",
@@ -157,29 +158,29 @@ mod tests {
 
     #[test]
     fn a_connection_is_written_down_used_and_removed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let config = folder.path().join("staging.properties");
         std::fs::write(&config, "security.protocol=SSL\n").expect("writable");
         let home = folder.path().display().to_string();
         let brokerctl = |line: &str| {
             let cli = Cli::try_parse_from(["brokerctl", "profile"].into_iter().chain(line.split(' ')));
             let cli = cli.map_err(|error| (2, error.to_string()))?;
-            let Command::Profile(command) = &cli.command else { unreachable!("it says so") };
-            let profiles = Profiles::find(&|name| (name == "HOME").then(|| home.clone())).expect("sound");
+            let Command::Profile(command) = &cli.command else { unreachable!("the subcommand is profile") };
+            let profiles = Profiles::find(&|name| (name == "HOME").then(|| home.clone())).expect("valid profiles");
             let mut out = Vec::new();
             run_with(profiles, command, &cli.global, &mut out)
                 .map_err(|error| (error.exit_code(), error.to_string()))?;
             Ok(String::from_utf8(out).expect("text"))
         };
         let config = config.display();
-        brokerctl(&format!("set staging --bootstrap a,b:1 --command-config {config}")).expect("made");
-        brokerctl("set local --bootstrap localhost").expect("made");
-        assert!(brokerctl("use staging").expect("there").starts_with("switched to profile 'staging'"));
+        brokerctl(&format!("set staging --bootstrap a,b:1 --command-config {config}")).expect("saved");
+        brokerctl("set local --bootstrap localhost").expect("saved");
+        assert!(brokerctl("use staging").expect("exists").starts_with("switched to profile 'staging'"));
         let listed = brokerctl("list").expect("listed");
         let rows: Vec<Vec<&str>> = listed.lines().map(|row| row.split_whitespace().collect()).collect();
         assert_eq!(rows[1], ["local", "localhost:9092", "-"]);
         assert_eq!(rows[2], ["staging", "yes", "a:9092,b:1", &config.to_string()]);
-        brokerctl("remove staging").expect("there");
+        brokerctl("remove staging").expect("exists");
         let listed: serde_json::Value =
             serde_json::from_str(&brokerctl("list --json").expect("listed")).expect("JSON");
         assert_eq!(listed.as_array().map(Vec::len), Some(1));

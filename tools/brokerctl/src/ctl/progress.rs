@@ -1,4 +1,4 @@
-//! One line on a terminal that says how far a long work has come.
+//! The progress line of long-running commands.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use super::table::bytes_text;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Work that is over before is not worth a line.
+/// Operations that finish within this time show no progress line.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// How far a work has come. It writes to standard error, and only if that is a terminal.
+/// A progress line on standard error, drawn only if that is a terminal.
 #[derive(Debug)]
 pub struct Progress {
     shown: bool,
     started: Instant,
     next: Instant,
     drawn: bool,
-    /// What is counted.
+    /// The plural noun for the counted items.
     what: &'static str,
     state: State,
 }
@@ -25,12 +25,12 @@ pub struct Progress {
 struct State {
     records: u64,
     bytes: u64,
-    /// Done and in all, of whatever the share is counted in.
+    /// The completed and total amounts for the progress bar, in any unit.
     share: Option<(u64, u64)>,
 }
 
 impl Progress {
-    /// A work that begins now; `wanted` is false if its output is for the same terminal.
+    /// Starts the clock. `enabled` should be false if the command's output goes to the same terminal.
     pub fn new(wanted: bool) -> Progress {
         let now = Instant::now();
         Progress {
@@ -43,34 +43,32 @@ impl Progress {
         }
     }
 
-    /// Counts something else than records.
+    /// Sets the noun for the counted items. The default is "records".
     pub fn counting(self, what: &'static str) -> Progress {
         Progress { what, ..self }
     }
 
-    /// Whether anybody sees the line.
     pub fn is_shown(&self) -> bool {
         self.shown
     }
 
-    /// Counts records, or whatever else is counted, that are done.
+    /// Adds completed items and their bytes.
     pub fn add(&mut self, records: u64, bytes: u64) {
         self.state.records += records;
         self.state.bytes += bytes;
     }
 
-    /// Says how much of all is done.
     pub fn set_share(&mut self, done: u64, all: u64) {
         self.state.share = Some((done, all));
     }
 
-    /// Draws the line if it is time for it.
+    /// Redraws the line if a redraw is due.
     pub fn draw(&mut self) {
         if !self.shown || Instant::now() < self.next {
             return;
         }
         let text = line(self.state, self.what, self.started.elapsed());
-        // Whoever cannot see the line does without it.
+        // Progress output is best effort.
         let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
         self.drawn = true;
         self.next = Instant::now() + INTERVAL;

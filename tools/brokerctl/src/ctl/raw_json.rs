@@ -1,4 +1,5 @@
-//! JSON as it is written. A `serde_json::Value` rounds long numbers, sorts keys and drops repeated ones, so records never pass through one.
+//! Lossless JSON. A `serde_json::Value` rounds long numbers, sorts keys and drops duplicate keys, so records
+//! never pass through one.
 
 use std::fmt;
 
@@ -16,7 +17,6 @@ impl<'a> RawJson<'a> {
         Ok(RawJson(text.trim_ascii()))
     }
 
-    /// Whether the value is `null`.
     pub fn is_null(self) -> bool {
         self.0 == "null"
     }

@@ -1,4 +1,5 @@
-//! `brokerctl log rebuild`: fills the missing offsets of tiered partitions from chunks in the bucket that they do not list.
+//! `brokerctl log rebuild`: fills the missing offsets of tiered partitions from chunks in the bucket that
+//! they do not list.
 
 use std::io::Write;
 
@@ -40,7 +41,7 @@ pub fn run(args: &RebuildArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
         let topic = topics
             .iter()
             .find(|topic| topic.name == partition.topic)
-            .expect("partitions are of these topics");
+            .expect("each partition belongs to a resolved topic");
         let leader = client.leader(topic, partition.partition)?;
         let found = client.rebuild_log(leader, &partition, &args.generation, !args.execute)?;
         ranges.extend(found.into_iter().map(|range| (partition.clone(), range)));

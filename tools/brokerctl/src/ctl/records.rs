@@ -1,4 +1,4 @@
-//! `brokerctl records delete`: old records go before their time.
+//! `brokerctl records delete`: deletes records by advancing the log start offset.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,6 @@ use super::table::write_table;
 use super::{CtlError, GlobalArgs};
 use crate::client::{LogPosition, OffsetSpec, TopicPartition, select_partitions};
 
-/// What to do with records.
 #[derive(Debug, Subcommand)]
 pub enum RecordsCommand {
     /// Delete a topic's records before an offset or timestamp
@@ -26,8 +25,8 @@ pub struct DeleteArgs {
     /// Comma-separated partitions [default: all]
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// First record to keep: an offset, -N (keep the last N offsets of each partition), @TIME (a date, or Unix time in milliseconds),
-    /// or latest to delete all records
+    /// First record to keep: an offset, -N (keep the last N offsets of each partition), @TIME (a date, or
+    /// Unix time in milliseconds), or latest to delete all records
     #[arg(long, allow_hyphen_values = true, value_name = "POSITION", value_parser = parse_position)]
     before: LogPosition,
     /// Delete the records instead of only showing what would be deleted
@@ -42,14 +41,14 @@ pub fn run(command: &RecordsCommand, global: &GlobalArgs, out: &mut dyn Write) -
     let partitions = select_partitions(&topic, &args.partition)?;
     let start = client.offsets([&topic], &partitions, OffsetSpec::Earliest)?;
     let end = client.offsets([&topic], &partitions, OffsetSpec::Latest)?;
-    // Whoever deletes records wants them to be gone, not those that are within reach.
+    // Fail rather than delete records from only the online partitions.
     client.require_leaders([&topic], &partitions)?;
     let before = client.resolve_position([&topic], &partitions, args.before, &end)?;
     let mut plan: BTreeMap<TopicPartition, i64> = BTreeMap::new();
     for (partition, offset) in before {
         let (start, end) = (start.get(&partition).copied(), end.get(&partition).copied());
         let (start, end) = (start.unwrap_or_default(), end.unwrap_or_default());
-        // A partition that ends before has only records to delete.
+        // An offset beyond the log end offset deletes all records.
         plan.insert(partition, offset.clamp(start, end.max(start)));
     }
     let starts = match args.execute {

@@ -7,7 +7,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::CtlError;
 
-/// A flag that SIGINT and SIGTERM raise; the second of them ends the process at once.
+/// Returns a flag that SIGINT or SIGTERM sets. A second signal terminates the process immediately.
 pub fn stop_on_signals() -> Result<Arc<AtomicBool>, CtlError> {
     let stop = Arc::new(AtomicBool::new(false));
     let failed = |source| CtlError::Io { what: "cannot install a signal handler".to_owned(), source };

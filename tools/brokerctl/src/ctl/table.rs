@@ -1,4 +1,5 @@
-//! Tables for people: columns as wide as their widest cell, numbers to the right. On a terminal that is too narrow long cells go on in the next line.
+//! Text tables and formatting helpers. Each column is as wide as its widest cell. On a narrow terminal, long
+//! cells wrap.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -7,11 +8,10 @@ use protocol::escape::{TRUSTED_ESCAPE, printable};
 
 use super::look::{Look, look};
 
-/// Between two columns.
 const SPACE: usize = 2;
-/// No column is made narrower, so that its cells can still be read.
+/// Columns are not shrunk below this width, so that they stay readable.
 const NARROWEST: usize = 8;
-/// Cells that say that something is wrong, under these headings.
+/// Pairs of a column heading and cell text that indicates a problem. Such cells are shown in red.
 const BAD: [(&str, &str); 6] = [
     ("STATE", "fenced"),
     ("STATE", "offline"),
@@ -21,7 +21,7 @@ const BAD: [(&str, &str); 6] = [
     ("LEADER", "none"),
 ];
 
-/// Writes a table with `header` and `rows`. A column whose cells are all numbers is set to the right. Names that would break a line are escaped.
+/// Writes a table. Numeric columns are right-aligned, and control characters in cells are escaped.
 pub fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
     write_table_as(out, header, rows, look())
 }
@@ -45,7 +45,7 @@ fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], lo
             cells.iter().zip(&widths).map(|(cell, width)| cut(cell, *width)).collect();
         for number in 0..pieces.iter().map(Vec::len).max().unwrap_or(0) {
             let mut text = String::new();
-            // Spaces at the end of a line would be for nobody.
+            // Avoid trailing whitespace.
             let last =
                 pieces.iter().rposition(|pieces| pieces.get(number).is_some_and(|piece| !piece.is_empty()));
             for (column, pieces) in pieces.iter().enumerate().take(last.map_or(0, |last| last + 1)) {
@@ -76,7 +76,7 @@ fn write_table_as(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>], lo
     Ok(())
 }
 
-/// Takes from the widest columns what does not fit. Numbers are not broken.
+/// Shrinks the widest non-numeric columns until the table fits into `columns` characters.
 fn fitted(mut widths: Vec<usize>, is_number: &[bool], columns: Option<usize>) -> Vec<usize> {
     let Some(columns) = columns else { return widths };
     let spaces = SPACE * widths.len().saturating_sub(1);
@@ -84,14 +84,14 @@ fn fitted(mut widths: Vec<usize>, is_number: &[bool], columns: Option<usize>) ->
         let texts = widths.iter_mut().zip(is_number).filter(|(_, is_number)| !**is_number);
         match texts.map(|(width, _)| width).max() {
             Some(widest) if *widest > NARROWEST => *widest -= 1,
-            // The terminal breaks the lines then.
+            // The table does not fit; the terminal wraps its lines.
             _ => break,
         }
     }
     widths
 }
 
-/// A text in pieces of this width, which end at spaces and commas where they can.
+/// Splits `text` into lines of at most `width` characters, preferably after a space or comma.
 fn cut(text: &str, width: usize) -> Vec<String> {
     let characters: Vec<char> = text.chars().collect();
     let (mut pieces, mut rest) = (Vec::new(), &characters[..]);
@@ -105,12 +105,12 @@ fn cut(text: &str, width: usize) -> Vec<String> {
     pieces
 }
 
-/// A cell for what may not be known.
+/// Formats an optional value, with `-` for `None`.
 pub fn cell<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Numbers with commas between them.
+/// Formats a comma-separated list.
 pub fn list_text(numbers: &[i32]) -> String {
     numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
@@ -120,7 +120,7 @@ pub fn count_text(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Breaks a text into lines of at most `width` characters, at its spaces.
+/// Wraps `text` at whitespace into lines of at most `width` characters. Longer words are not split.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -135,7 +135,7 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// A number of bytes for people, in powers of 1000.
+/// Formats a size with decimal units (powers of 1000).
 pub fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 1000 {
@@ -188,7 +188,7 @@ mod tests {
             let mut out = Vec::new();
             let look = Look { columns, has_colours };
             write_table_as(&mut EscapingWriter(&mut out), &["TOPIC", "N", "STATE"], &rows, look)
-                .expect("a vector takes everything");
+                .expect("writing to a Vec cannot fail");
             String::from_utf8(out).expect("text")
         };
         let narrow = shown(Some(30), false);
@@ -208,7 +208,7 @@ mod tests {
         let mut out = Vec::new();
         let rows =
             vec![vec!["a\n\u{1b}[2J".to_owned(), "1".to_owned()], vec!["b".to_owned(), "2".to_owned()]];
-        write_table(&mut out, &["GROUP", "N"], &rows).expect("a vector takes everything");
+        write_table(&mut out, &["GROUP", "N"], &rows).expect("writing to a Vec cannot fail");
         assert_eq!(
             String::from_utf8(out).expect("text"),
             "GROUP         N\na\\n\\u{1b}[2J  1\nb             2\n"
@@ -219,7 +219,7 @@ mod tests {
     fn columns_line_up_and_numbers_stand_right() {
         let mut out = Vec::new();
         let rows = vec![vec!["orders".to_owned(), "12".to_owned()], vec!["a".to_owned(), "5".to_owned()]];
-        write_table(&mut out, &["TOPIC", "N"], &rows).expect("a vector takes everything");
+        write_table(&mut out, &["TOPIC", "N"], &rows).expect("writing to a Vec cannot fail");
         assert_eq!(String::from_utf8(out).expect("text"), "TOPIC    N\norders  12\na        5\n");
     }
 }

@@ -1,4 +1,4 @@
-//! `brokerctl` against a fake broker: what a user types, and what comes out.
+//! Tests that run `brokerctl` command lines against a fake broker.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::{Cli, run};
 
 const NOT_LEADER: i16 = 6;
 
-/// Runs one command line with `input`; gives what it printed, or the exit code and the message.
+/// Runs one command line with `input`. Returns its output, or the exit code and error message.
 fn brokerctl(broker: &FakeBroker, line: &str, input: impl AsRef<[u8]>) -> Result<String, (u8, String)> {
     let words = ["brokerctl", "--bootstrap", &broker.address].into_iter().chain(line.split(' '));
     let cli = Cli::try_parse_from(words).map_err(|error| (2, error.to_string()))?;
@@ -141,7 +141,7 @@ fn failures_have_their_own_exit_codes() {
     assert_eq!(code("produce t --file /does/not/exist"), 5);
     assert_eq!(code("log dump /does/not/exist"), 5);
     broker.refuse_next(&[10]);
-    assert_eq!(code("produce t"), 1, "MESSAGE_TOO_LARGE does not pass");
+    assert_eq!(code("produce t"), 1, "MESSAGE_TOO_LARGE is not retriable");
     let nobody = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
     let gone = nobody.local_addr().expect("bound").to_string();
     drop(nobody);
@@ -153,7 +153,7 @@ fn an_unknown_topic_is_answered_with_the_one_that_was_probably_meant() {
     let broker = FakeBroker::start().with_topic("orders", 1).with_topic("payments", 1);
     let (code, message) = brokerctl(&broker, "consume ordres", "").expect_err("misspelt");
     assert_eq!((code, message.as_str()), (4, "topic 'ordres' does not exist; did you mean 'orders'?"));
-    let (_, message) = brokerctl(&broker, "topic delete greetings", "").expect_err("not there");
+    let (_, message) = brokerctl(&broker, "topic delete greetings", "").expect_err("unknown topic");
     assert_eq!(message, "topic 'greetings' does not exist");
 }
 
@@ -178,7 +178,7 @@ fn json_that_was_read_can_be_written_again() {
     let copied = brokerctl(&broker, "--json consume b", "").expect("read");
     assert_eq!(copied, saved.replace("\"topic\":\"a\"", "\"topic\":\"b\""));
     let (code, message) =
-        brokerctl(&broker, "produce b --json-input", "{\"value\":1}\n{\n").expect_err("no JSON");
+        brokerctl(&broker, "produce b --json-input", "{\"value\":1}\n{\n").expect_err("invalid JSON");
     assert!(code == 1 && message.starts_with("record 2 of the input: "), "{message}");
 }
 
@@ -238,14 +238,14 @@ fn a_partition_without_leader_is_named_and_what_the_others_have_is_read_before()
     broker.lead("t", 1, false);
     let mut out = Vec::new();
     let words = ["brokerctl", "--bootstrap", &broker.address, "--timeout", "1", "consume", "t"];
-    let error = run(&Cli::parse_from(words), &mut &b""[..], &mut out).expect_err("not all of it");
+    let error = run(&Cli::parse_from(words), &mut &b""[..], &mut out).expect_err("a partition is offline");
     assert_eq!((error.exit_code(), &out[..]), (3, &b"a\n"[..]));
     assert!(error.to_string().starts_with("partition 1 of 't' has no leader"), "{error}");
     let (code, message) =
-        brokerctl(&broker, "records delete t --before latest --execute", "").expect_err("not all of it");
+        brokerctl(&broker, "records delete t --before latest --execute", "").expect_err("a partition is offline");
     assert!(code == 3 && message.starts_with("partition 1 of 't' has no leader"), "{message}");
     assert_eq!(brokerctl(&broker, "consume t --partition 0", "").expect("read"), "a\n");
-    brokerctl(&broker, "produce t", "c\n").expect("a record without key goes where there is a leader");
+    brokerctl(&broker, "produce t", "c\n").expect("a keyless record goes to an online partition");
     assert_eq!(brokerctl(&broker, "consume t --partition 0", "").expect("read"), "a\nc\n");
 }
 
@@ -291,7 +291,7 @@ fn numbers_and_other_delimiters_go_in_and_out() {
         brokerctl(&broker, "consume t --value-type hex --count 1", "").expect("read"),
         "0000000000000001\n"
     );
-    let (code, message) = brokerctl(&broker, "consume t --value-type int32", "").expect_err("of 8 bytes");
+    let (code, message) = brokerctl(&broker, "consume t --value-type int32", "").expect_err("8-byte values");
     assert!(
         code == 1 && message.contains("t-0 at offset 0") && message.contains("--value-type hex"),
         "{message}"
@@ -311,7 +311,7 @@ fn manual_pages_describe_every_subcommand() {
     let broker = FakeBroker::start();
     let page = brokerctl(&broker, "man group reset", "").expect("printed");
     assert!(page.contains(".TH brokerctl-group-reset 1") && page.contains("shift"), "{page}");
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     brokerctl(&broker, &format!("man --dir {}", dir.path().display()), "").expect("written");
     for page in ["brokerctl.1", "brokerctl-topic-alter.1", "brokerctl-config-set.1", "brokerctl-consume.1"] {
         assert!(dir.path().join(page).exists(), "{page}");

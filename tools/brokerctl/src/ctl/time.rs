@@ -1,4 +1,5 @@
-//! Timestamps on the command line and in output. Only UTC and numeric offsets are supported, not named time zones.
+//! Timestamps on the command line and in output. Only UTC and numeric offsets are supported, not named time
+//! zones.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -49,7 +50,7 @@ pub fn parse_moment(text: &str, now_ms: i64) -> Result<i64, String> {
     parsed.filter(|at| *at >= 0).ok_or_else(|| format!("invalid timestamp '{text}': expected {MOMENT_HELP}"))
 }
 
-/// [`parse_moment`] relative to the wall clock, as a value parser for options.
+/// [`parse_timestamp_at`] relative to the wall clock, as a value parser for options.
 pub fn moment(text: &str) -> Result<i64, String> {
     parse_moment(text, now_ms())
 }

@@ -3,7 +3,8 @@
 //! ```text
 //! .txnindex  version i16 (0), producer id i64, first offset i64, last offset i64 (of the marker), last stable offset i64
 //! ```
-//! Offsets are whole ones: a transaction may begin in an earlier segment. Where the segment lies beside the index, entries are compared with its markers.
+//! Offsets are absolute, because a transaction may begin in an earlier segment. If the segment is in the same
+//! directory, entries are checked against its markers.
 
 use std::{io::Write, path::Path};
 
@@ -13,15 +14,15 @@ use super::{
     line::Line,
 };
 
-/// The only version that there is.
+/// The only defined entry version.
 const VERSION: i16 = 0;
 
-/// Prints an index of aborted transactions; false if it is damaged.
+/// Prints an index of aborted transactions. Returns false if it is corrupt.
 pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
     let batches = batches_beside(path);
     let mut previous = None;
     dump(path, output, false, |base_offset, entry: &[u8; 34], report| {
-        let (version, values) = entry.split_first_chunk::<2>().expect("34 bytes hold two");
+        let (version, values) = entry.split_first_chunk::<2>().expect("an entry has 34 bytes");
         let value = |index: usize| i64::from_be_bytes(values.as_chunks().0[index]);
         let version = i16::from_be_bytes(*version);
         let [producer_id, first_offset, last_offset, last_stable_offset] = [0, 1, 2, 3].map(value);
@@ -59,7 +60,8 @@ pub(super) fn dump_aborted(path: &Path, output: &mut Output<'_, impl Write>) -> 
     })
 }
 
-/// Whether the producer's transaction may have been aborted at this offset. Compaction leaves gaps in the end, and markers that do not say what they were.
+/// Whether the producer's transaction may have been aborted at `offset`. Compaction may have emptied the
+/// marker batch, which hides its type, or removed it and left a gap.
 fn is_aborted_at(batches: &[Batch], producer_id: i64, offset: i64) -> bool {
     let next = batches.partition_point(|batch| batch.last_offset < offset);
     batches.get(next).is_some_and(|batch| batch.base_offset > offset || batch.may_abort == Some(producer_id))

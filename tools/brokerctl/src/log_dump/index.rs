@@ -1,11 +1,12 @@
-//! Index files, in Kafka's formats (`OffsetIndex`, `TimeIndex`), all big-endian, offsets relative to the file name's:
+//! Index files in Kafka's formats (`OffsetIndex`, `TimeIndex`): big-endian, with offsets relative to the
+//! segment's base offset.
 //!
 //! ```text
 //! .index      8 bytes each: relative offset i32, position in the segment i32
 //! .timeindex 12 bytes each: timestamp i64, relative offset i32
 //! ```
-//! Zeros behind the last entry are room that Kafka preallocates. Where the segment lies beside the index, entries are
-//! compared with its batches.
+//! Zeros after the last entry are space that Kafka preallocates. If the segment is in the same directory,
+//! entries are checked against its batches.
 
 use std::{fs, io::Write, path::Path};
 
@@ -17,7 +18,7 @@ use super::{
     segment::{Found, SegmentReader},
 };
 
-/// A batch of the segment beside an index.
+/// A batch of the segment that an index belongs to.
 pub(super) struct Batch {
     position: u64,
     pub(super) base_offset: i64,
@@ -26,7 +27,7 @@ pub(super) struct Batch {
     pub(super) may_abort: Option<i64>,
 }
 
-/// Prints an offset index; false if it is damaged.
+/// Prints an offset index. Returns false if it is corrupt.
 pub(super) fn dump_offsets(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
     let batches = batches_beside(path);
     let mut previous: Option<(i64, u32)> = None;
@@ -50,12 +51,12 @@ pub(super) fn dump_offsets(path: &Path, output: &mut Output<'_, impl Write>) -> 
     })
 }
 
-/// Prints a time index; false if it is damaged.
+/// Prints a time index. Returns false if it is corrupt.
 pub(super) fn dump_times(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
     let batches = batches_beside(path);
     let mut previous: Option<(i64, i64)> = None;
     dump(path, output, true, |base_offset, entry: &[u8; 12], report| {
-        let (timestamp, relative) = entry.split_first_chunk::<8>().expect("twelve bytes hold eight");
+        let (timestamp, relative) = entry.split_first_chunk::<8>().expect("an entry has 12 bytes");
         let timestamp = i64::from_be_bytes(*timestamp);
         let offset = base_offset + i64::from(be_u32(relative));
         report.entry(&Line::TimeIndex { timestamp, offset })?;
@@ -72,7 +73,7 @@ pub(super) fn dump_times(path: &Path, output: &mut Output<'_, impl Write>) -> Re
     })
 }
 
-/// Where the lines about one index go.
+/// Prints the entries and corruption of one index, and tracks its validity.
 pub(super) struct Report<'a, 'b, W> {
     name: &'a str,
     position: u64,
@@ -91,8 +92,8 @@ impl<W: Write> Report<'_, '_, W> {
     }
 }
 
-/// Prints a file of entries of `N` bytes with what `entry` says of each; false if it is damaged. Behind the last entry there may be zeros if the file
-/// `is_preallocated`.
+/// Prints an index of `N`-byte entries by calling `visit` for each. Returns false if it is corrupt. If
+/// `is_preallocated`, trailing zero entries are ignored.
 pub(super) fn dump<const N: usize, W: Write>(
     path: &Path,
     output: &mut Output<'_, W>,
@@ -104,7 +105,7 @@ pub(super) fn dump<const N: usize, W: Write>(
     output.detail(&Line::File { path: name.clone() })?;
     let base_offset = base_offset_of(path).unwrap_or(0);
     let (entries, cut) = bytes.as_chunks::<N>();
-    // The first entry may be all zeros in a sound time index; later ones cannot.
+    // In a valid time index, only the first entry can be all zeros.
     let is_room = |entry: &&[u8; N]| is_preallocated && entry.iter().all(|byte| *byte == 0);
     let preallocated = entries.iter().rev().take_while(is_room).count();
     let used = entries.len() - preallocated;
@@ -121,7 +122,8 @@ pub(super) fn dump<const N: usize, W: Write>(
     Ok(sound)
 }
 
-/// The batches of the segment that the index belongs to, if it is there; as far as it can be read.
+/// Reads the batches of the index's segment, up to the first unreadable one. Returns `None` if the segment
+/// cannot be opened.
 pub(super) fn batches_beside(path: &Path) -> Option<Vec<Batch>> {
     let mut reader = SegmentReader::open(&path.with_extension("log")).ok()?;
     let mut batches = Vec::new();

@@ -1,4 +1,5 @@
-//! The lines of a dump. Text follows `kafka-dump-log`, whose output people have scripts for; JSON has the same facts.
+//! The output lines of a dump. The text format follows `kafka-dump-log`, so that existing scripts work. JSON
+//! has the same information.
 
 use std::fmt;
 
@@ -153,7 +154,7 @@ fn name_of(timestamp_type: TimestampType) -> &'static str {
     }
 }
 
-/// Bytes that are text more often than not: shown as text if they are UTF-8 without control characters, else in hex.
+/// Bytes that are displayed as text if they are UTF-8 without control characters, and otherwise as hex.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Blob<'a>(&'a [u8]);
 
@@ -186,7 +187,7 @@ impl Serialize for Blob<'_> {
     }
 }
 
-/// "null" as Kafka's tool leaves it out: by saying that the size is -1.
+/// Returns -1 for null, as Kafka's tool does.
 fn size_of_blob(blob: Option<&Blob<'_>>) -> i64 {
     blob.map_or(-1, |blob| blob.0.len() as i64)
 }

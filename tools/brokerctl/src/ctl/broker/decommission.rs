@@ -14,7 +14,8 @@ use crate::ctl::CtlError;
 use crate::ctl::partition::moves::{MoveOptions, Moves, carry_out};
 use crate::ctl::table::{count_text, list_text, write_table};
 
-/// New partitions may come to the broker while the old ones go; so often they are moved, too.
+/// New partitions can be assigned to the broker while it drains, so reassignment is repeated up to this many
+/// times.
 const ROUNDS_MAX: usize = 5;
 const POLL: Duration = Duration::from_millis(500);
 
@@ -40,7 +41,6 @@ pub struct DecommissionArgs {
     options: MoveOptions,
 }
 
-/// Runs `broker decommission`.
 pub fn run(
     client: &mut Client,
     args: &DecommissionArgs,
@@ -90,7 +90,8 @@ fn warn_unverified(topics: &[Topic], id: i32, reason: &str) {
     }
 }
 
-/// Waits until the broker has verified and deleted its tiered replicas. Returns the moves for any that it is assigned meanwhile.
+/// Waits until the broker has verified and deleted its tiered replicas. Returns early with the moves for any
+/// newly assigned replicas.
 fn await_verification(client: &mut Client, args: &DecommissionArgs) -> Result<Moves, CtlError> {
     let (id, mut announced) = (args.id, None);
     while let Some(count) = client.tiered_replicas(id)? {
@@ -122,12 +123,12 @@ fn await_verification(client: &mut Client, args: &DecommissionArgs) -> Result<Mo
     }
 }
 
-/// What there is, what has to go, and who leaves.
+/// Returns all topics, the required reassignments and the broker to decommission.
 fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBroker), CtlError> {
     let mut brokers = client.describe_cluster()?.brokers;
     let leaving = brokers.iter().find(|broker| broker.id == id).cloned();
     let leaving = leaving.ok_or_else(|| CtlError::NotFound(format!("broker {id} does not exist")))?;
-    // What is being moved counts by where it will be.
+    // Count partitions that are being reassigned by their target replicas.
     let mut topics = client.topics()?;
     for moving in client.reassignments()? {
         let topic = topics.iter_mut().find(|topic| topic.name == moving.partition.topic);
@@ -137,7 +138,8 @@ fn planned(client: &mut Client, id: i32) -> Result<(Vec<Topic>, Moves, ClusterBr
             found.replicas.retain(|broker| !moving.removing.contains(broker));
         }
     }
-    // A cordoned broker is no more a target than a fenced one. If a broker cannot be asked, the controller still rejects the move.
+    // Exclude cordoned brokers like fenced ones. If the query fails, the controller still rejects a move to a
+    // cordoned broker.
     for broker in brokers.iter_mut().filter(|broker| broker.id != id && !broker.is_fenced) {
         broker.is_fenced = client.is_cordoned(broker.id).unwrap_or(false);
     }
@@ -177,7 +179,7 @@ fn show(topics: &[Topic], moves: &Moves, id: i32, json: bool, out: &mut dyn Writ
     )
 }
 
-/// The broker holds nothing any more: what is left to do.
+/// Unregisters the drained broker if it is down and not a voter, and prints the remaining steps.
 fn tell_end(
     client: &mut Client,
     leaving: &ClusterBroker,
@@ -188,7 +190,7 @@ fn tell_end(
     let votes = client
         .quorum()?
         .is_some_and(|quorum| quorum.members.iter().any(|member| member.is_voter && member.id == id));
-    // One that is down stays so, unless somebody starts it again; then it registers anew.
+    // If the broker is started again, it re-registers.
     if leaving.is_fenced && !votes {
         client.unregister_broker(id)?;
     }

@@ -3,7 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `decommission` | `broker decommission` |
-//! | `plan` | where the replicas of a broker that leaves go |
+//! | `plan` | replica placement for a decommission |
 
 mod decommission;
 mod plan;
@@ -15,7 +15,6 @@ use serde_json::json;
 
 use super::{CtlError, GlobalArgs};
 
-/// What to do with brokers.
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
     /// Move all replicas off a broker so that it can be shut down permanently

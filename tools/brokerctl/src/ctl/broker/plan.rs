@@ -1,26 +1,26 @@
-//! Where the replicas of a broker that leaves go: pure computation.
+//! Replica placement for a decommission, without I/O.
 //!
-//! Each replica is replaced in its place of the list by a broker that does not hold the partition yet: one on a rack that the others are not on, as far as there
-//! are such racks; of these the one that has least to do (leads least, for a preferred leader; holds least otherwise), counting what the plan gave it before.
+//! Each replica is replaced, at the same position in the replica list, by a broker that does not have the
+//! partition yet. Brokers in a rack without another replica are preferred. Among those, the least loaded one
+//! is chosen: by preferred leaderships for the first replica, and by replica count otherwise. The load
+//! includes the earlier moves of the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::{ClusterBroker, Topic, TopicPartition};
 use crate::ctl::partition::moves::Moves;
 
-/// What a broker has to do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Duties {
-    /// Partitions of which it is the preferred leader.
+    /// The number of partitions for which the broker is the preferred leader.
     leads: usize,
-    /// Partitions that it holds.
     holds: usize,
 }
 
 /// Moves everything off `leaving`. Partitions that are being moved count by the replicas that they will have.
 ///
 /// # Errors
-/// A partition for which there is no other broker.
+/// Returns the first partition for which no broker is eligible.
 pub fn plan(topics: &[Topic], brokers: &[ClusterBroker], leaving: i32) -> Result<Moves, TopicPartition> {
     let candidates: Vec<&ClusterBroker> =
         brokers.iter().filter(|broker| broker.id != leaving && !broker.is_fenced).collect();
@@ -89,8 +89,8 @@ mod tests {
         let brokers: Vec<ClusterBroker> = (1..=4).map(|id| broker(id, None)).collect();
         let lists: Vec<&[i32]> =
             vec![&[1, 2], &[1, 3], &[1, 4], &[2, 1], &[3, 1], &[4, 1], &[2, 3], &[3, 4], &[4, 2]];
-        let moves = plan(&[topic("t", &lists)], &brokers, 1).expect("there are others");
-        assert_eq!(moves.len(), 6, "what it does not hold stays: {moves:?}");
+        let moves = plan(&[topic("t", &lists)], &brokers, 1).expect("eligible brokers exist");
+        assert_eq!(moves.len(), 6, "only the broker's partitions move: {moves:?}");
         let mut leads: BTreeMap<i32, usize> = BTreeMap::new();
         let mut holds: BTreeMap<i32, usize> = BTreeMap::new();
         for (index, before) in lists.iter().enumerate() {
@@ -101,7 +101,7 @@ mod tests {
             *leads.entry(now[0]).or_default() += 1;
             now.iter().for_each(|broker| *holds.entry(*broker).or_default() += 1);
         }
-        // One replica after the other is placed, so it need not come out quite even.
+        // Placement is greedy, so the result may be slightly uneven.
         for counts in [leads, holds] {
             let (most, least) = (counts.values().max(), counts.values().min());
             assert!(counts.len() == 3 && most <= least.map(|least| least + 2).as_ref(), "{counts:?}");
@@ -112,9 +112,9 @@ mod tests {
     fn a_rack_that_the_other_replicas_are_not_on_comes_before_a_broker_with_less_to_do() {
         let brokers =
             [broker(1, Some("a")), broker(2, Some("b")), broker(3, Some("b")), broker(4, Some("a"))];
-        // 4 has most to do, but is alone on the rack that the partition would lose.
+        // Broker 4 has the highest load, but is the only candidate in the rack that the partition would lose.
         let topics = [topic("busy", &[&[4], &[4], &[4]]), topic("t", &[&[1, 2]])];
-        let moves = plan(&topics, &brokers, 1).expect("there are others");
+        let moves = plan(&topics, &brokers, 1).expect("eligible brokers exist");
         assert_eq!(moves, Moves::from([(TopicPartition::new("t", 0), vec![4, 2])]));
     }
 

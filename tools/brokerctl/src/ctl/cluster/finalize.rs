@@ -1,4 +1,5 @@
-//! `brokerctl cluster finalize`: raises the format version, and the features that depend on it, after an upgrade.
+//! `brokerctl cluster finalize`: raises the format version, and the features that depend on it, after an
+//! upgrade.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! How partitions are: which have no leader, which lack replicas, and how far each replica is behind.
+//! Partition health: offline and under-replicated partitions, and replica lag.
 
 use std::collections::BTreeMap;
 
@@ -7,34 +7,33 @@ use storage::data_dir::FormatVersion;
 
 use crate::client::{Partition, Reassignment, Topic, TopicPartition};
 
-/// What there is to say about one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionHealth {
     pub partition: TopicPartition,
-    /// Who leads, or -1.
+    /// The leader's broker id, or -1.
     pub leader: i32,
     /// All replicas, preferred leader first.
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
-    /// Nobody leads it.
+    /// The partition has no leader.
     pub is_offline: bool,
-    /// Not all of its replicas are in sync; those that a reassignment adds count only for internal topics.
+    /// Some replicas are outside the ISR. Replicas that a reassignment is adding count only for internal
+    /// topics.
     pub is_under_replicated: bool,
-    /// Fewer are in sync than `min.insync.replicas`: producers with acks=all are refused.
+    /// The ISR is smaller than `min.insync.replicas`, so produce requests with acks=all are rejected.
     pub is_under_min_isr: bool,
-    /// A reassignment is under way.
+    /// A reassignment is in progress.
     pub is_moving: bool,
-    /// Records that followers lack, by broker; without those that did not answer.
+    /// The lag of each follower in records, by broker id. Brokers that did not respond are omitted.
     pub lags: BTreeMap<i32, i64>,
 }
 
 impl PartitionHealth {
-    /// Whether an operator should look at it.
     pub fn is_worth_a_look(&self) -> bool {
         self.is_offline || self.is_under_replicated || self.is_under_min_isr || self.is_moving
     }
 
-    /// What is to be said about it, in words.
+    /// The labels of the abnormal states that apply.
     pub fn states(&self) -> Vec<&'static str> {
         let states = [
             (self.is_offline, "offline"),
@@ -65,7 +64,7 @@ fn problems(
     replication.problems()
 }
 
-/// Judges all partitions; `min_insync_replicas` of topics that lack replicas.
+/// Assesses all partitions. `min_insync_replicas` needs entries only for under-replicated topics.
 pub fn judge(
     topics: &[Topic],
     reassignments: &[Reassignment],
@@ -144,7 +143,7 @@ mod tests {
                 "under-replicated",
                 "under-replicated and under min.insync.replicas",
                 "offline",
-                // What it had before the reassignment is in sync.
+                // The original replicas are all in sync.
                 "moving",
             ]
         );

@@ -1,4 +1,5 @@
-//! `brokerctl cluster`: brokers, the metadata quorum, and partitions that are not as they should be; with `--verbose` everything.
+//! `brokerctl cluster`: shows brokers, the metadata quorum and unhealthy partitions, or all partitions with
+//! `--verbose`.
 //!
 //! | file | owns |
 //! |---|---|
@@ -7,8 +8,8 @@
 //! | `restore` | `cluster restore` |
 //! | `points` | `cluster restore-points`, `cluster verify` |
 //! | `ownership` | `cluster reclaim`, `cluster quarantine` |
-//! | `health` | how partitions are, and how far replicas are behind |
-//! | `problems` | what keeps the cluster from being well |
+//! | `health` | partition health and replica lag |
+//! | `problems` | the problems that make the cluster unhealthy |
 
 mod finalize;
 mod health;
@@ -47,10 +48,10 @@ behind the leader. The leader of the metadata quorum is the active controller; o
 a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, or a partition of __consumer_offsets has no working group coordinator. \
 They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
-/// Between two looks at a cluster that is waited for.
+/// The interval between health checks with `--wait`.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
-/// A broker that has not found the active controller by then is taken to have none.
+/// If the quorum cannot be described within this time, the cluster is assumed to have no active controller.
 const QUORUM_TIMEOUT_SECONDS: u64 = 10;
 
 /// Options of `cluster`.
@@ -65,7 +66,8 @@ pub struct ClusterArgs {
     /// Exit with code 1 if the cluster is unhealthy
     #[arg(long)]
     check: bool,
-    /// Wait up to this long for the cluster to become healthy, then fail; seconds, or a duration such as 30s, 5m or 1h
+    /// Wait up to this long for the cluster to become healthy, then fail; seconds, or a duration such as 30s,
+    /// 5m or 1h
     #[arg(long, value_name = "SECONDS", value_parser = parse_wait)]
     wait: Option<u64>,
 }
@@ -109,16 +111,16 @@ fn parse_wait(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected seconds or a duration such as 30s, 5m or 1h, at most 24h".to_owned())
 }
 
-/// The cluster as its brokers tell.
+/// The state of the cluster, as reported by its brokers.
 struct Cluster {
     id: String,
     controller: i32,
     brokers: Vec<Broker>,
     quorum: Option<Quorum>,
-    /// Controllers that vote have no leader.
+    /// The metadata quorum has no leader.
     lacks_controller: bool,
     complaints: Complaints,
-    /// All partitions; lags only of those that are shown.
+    /// All partitions. Lags are fetched only for those that are displayed.
     partitions: Vec<PartitionHealth>,
     features: Vec<Feature>,
     log_dirs: Vec<LogDir>,
@@ -160,13 +162,14 @@ fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<
     }
 }
 
-/// Looks once, or until the cluster is well or the time is over.
+/// Describes the cluster once or, with `--wait`, until it is healthy or the deadline passes.
 fn look_until_well(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster, CtlError> {
     let deadline = Instant::now() + Duration::from_secs(args.wait.unwrap_or_default());
     loop {
         let mut attempt = global.clone();
         if args.wait.is_some() {
-            // A broker that takes a connection and does not answer must not use up all the time, or more.
+            // A broker that accepts the connection but never responds must not make the command overrun its
+            // deadline.
             let left = deadline.saturating_duration_since(Instant::now()).as_secs();
             attempt.timeout = attempt.timeout.min(left.max(1));
         }
@@ -188,7 +191,7 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
     let described = client.describe_cluster()?;
     let topics = client.topics()?;
     let (quorum, lacks_controller) = match settled_quorum(&mut impatient) {
-        // A cluster without an active controller is what somebody wants to see who asks.
+        // A missing active controller is a state to display, not a failure of the command.
         Err(ClientError::Refused { .. }) => (None, true),
         Err(error) if error.is_retriable() => (None, true),
         outcome => (outcome?, false),
@@ -234,7 +237,8 @@ fn look(args: &ClusterArgs, mut client: Client, mut impatient: Client) -> Result
     })
 }
 
-/// The quorum, from a few attempts if a voter seems silent: release 0.2.0 reports healthy voters so for a moment now and then.
+/// Describes the quorum, retrying if a voter appears unresponsive: release 0.2.0 occasionally reports that
+/// for healthy voters.
 fn settled_quorum(client: &mut Client) -> Result<Option<Quorum>, ClientError> {
     for _ in 0..2 {
         match client.quorum()? {
@@ -262,7 +266,7 @@ fn min_insync_replicas(
     for topic in topics.iter().filter(lacks) {
         let resource = ConfigResource { kind: ResourceKind::Topic, name: topic.name.clone() };
         let entries = match client.describe_configs(&resource, false) {
-            // It may be gone by now.
+            // The topic may have been deleted since it was listed.
             Err(ClientError::Refused { .. }) => continue,
             Err(ClientError::Unsupported { .. }) => break,
             outcome => outcome?,
@@ -275,7 +279,8 @@ fn min_insync_replicas(
     Ok(found)
 }
 
-/// Fails if the brokers hold a topic that is missing from `visible` because the principal may not describe it.
+/// Fails if the brokers hold a topic that is missing from `visible` because the principal may not describe
+/// it.
 pub fn check_all_visible(
     client: &mut Client,
     visible: &[Topic],
@@ -286,21 +291,21 @@ pub fn check_all_visible(
     for name in held.collect::<BTreeSet<_>>().difference(&visible) {
         match client.topic(name, false) {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Err(error),
-            // It is being created or deleted.
+            // The topic is being created or deleted.
             _ => {}
         }
     }
     Ok(())
 }
 
-/// The log directories of those of the `brokers` that respond.
+/// Returns the log directories of all `brokers` that respond.
 pub fn log_dirs(client: &mut Client, brokers: impl Iterator<Item = i32>) -> Result<Vec<LogDir>, ClientError> {
     let mut log_dirs = Vec::new();
     for broker in brokers {
         match client.log_dirs(broker, None) {
             Ok(dirs) => log_dirs.extend(dirs),
             Err(ClientError::Unsupported { .. }) => {}
-            // One that has just stopped does not hide the others.
+            // Skip a broker that has just stopped, so that the others are still listed.
             Err(error) if error.code().is_none() && error.is_retriable() => {}
             Err(error) => return Err(error),
         }
@@ -308,7 +313,7 @@ pub fn log_dirs(client: &mut Client, brokers: impl Iterator<Item = i32>) -> Resu
     Ok(log_dirs)
 }
 
-/// Partitions that a broker leads, and replicas that it has.
+/// Returns the broker's leader count and replica count.
 fn duties(topics: &[Topic], broker: i32) -> (usize, usize) {
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let leads = partitions().filter(|partition| partition.leader == broker).count();

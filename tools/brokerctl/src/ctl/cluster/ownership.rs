@@ -1,4 +1,4 @@
-//! `brokerctl cluster reclaim` and `cluster quarantine`: whose the objects in the bucket are.
+//! `brokerctl cluster reclaim` and `cluster quarantine`: ownership of the objects in the bucket.
 
 use std::io::Write;
 

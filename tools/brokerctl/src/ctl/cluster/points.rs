@@ -19,10 +19,11 @@ remote_url and restore_point_key_file can do it. Exits with code 1 if a restore 
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Which restore point is meant.
+/// Options that select a restore point.
 #[derive(Debug, Args)]
 pub struct PointArgs {
-    /// Use the newest point that is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the newest]
+    /// Use the newest point that is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the
+    /// newest]
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     pub at: Option<i64>,
     /// The backup, if the bucket has several; see 'cluster restore-points'
@@ -31,7 +32,8 @@ pub struct PointArgs {
     /// The name or id of the cluster that wrote the point; see 'cluster restore-points'
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Also consider partial points, in which some partitions are older and transactions may be incomplete, and points that have lost a pack
+    /// Also consider partial points, in which some partitions are older and transactions may be incomplete,
+    /// and points that have lost a pack
     #[arg(long)]
     pub allow_partial: bool,
 }
@@ -64,7 +66,7 @@ pub fn origin_text(origin: &PointOrigin) -> String {
     }
 }
 
-/// An object with the same facts, and the fields of `more`.
+/// Adds the origin's fields to the JSON object `object`.
 pub fn origin_json(origin: &PointOrigin, mut more: Value) -> Value {
     let known = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     more["backup"] = json!(format!("{:016x}", origin.backup));
@@ -85,7 +87,7 @@ pub fn missing_json(missing: &[MissingRecords]) -> Value {
     missing.iter().map(object).collect()
 }
 
-/// One line for each.
+/// Writes one line per missing range.
 pub fn write_missing(missing: &[MissingRecords], out: &mut dyn Write) -> std::io::Result<()> {
     missing.iter().try_for_each(|MissingRecords { records, cause }| {
         let what = match records {

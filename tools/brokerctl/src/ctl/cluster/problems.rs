@@ -1,4 +1,4 @@
-//! What keeps a cluster from being well: `--check` and `--wait` go by it.
+//! The problems that make a cluster unhealthy for `--check` and `--wait`.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,26 @@ use super::super::log::damage_text;
 use super::super::table::{count_text, list_text};
 use super::{Broker, Cluster, check_all_visible};
 
-/// What brokers say of themselves that no partition shows.
+/// Problems that brokers report directly and that partition metadata does not show.
 #[derive(Debug, Default)]
 pub struct Complaints {
-    /// Brokers that refuse produce, and why.
+    /// Brokers that reject produce requests, with the reason.
     pub produce_refusals: Vec<(i32, String)>,
-    /// Brokers on which tiered storage fails, and why.
+    /// Brokers on which tiered storage is failing, with the reason.
     pub tiering_failures: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
     pub uncoordinated: Vec<UnavailableCoordinator>,
     /// An authorization failure that hides a part of the cluster's state.
     pub denied: Option<String>,
-    /// Replicas that are known to be damaged.
     pub damaged: Vec<DamagedReplica>,
-    /// Brokers with directories in `strays/`, and how many.
+    /// The number of directories in `strays/`, by broker.
     pub strays: Vec<(i32, usize)>,
     /// The number of offline data directories, by broker.
     pub offline_directories: BTreeMap<i32, usize>,
 }
 
 impl Complaints {
-    /// Asks all brokers that are up.
+    /// Queries all unfenced brokers.
     pub fn ask(
         client: &mut Client,
         brokers: &[Broker],
@@ -130,7 +129,7 @@ impl Cluster {
         }
     }
 
-    /// Everything that is not as it should be, one sentence each. Replicas that are being moved are no problem.
+    /// Returns one message per problem. A reassignment in progress is not a problem.
     pub fn problems(&self) -> Vec<String> {
         self.observation().problems().into_iter().map(|problem| problem.text).collect()
     }

@@ -34,7 +34,6 @@ pub struct RebalanceArgs {
     options: MoveOptions,
 }
 
-/// Runs `cluster rebalance`.
 pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
     let racks = racks(&mut client, &args.exclude)?;
@@ -70,7 +69,8 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
         }
     }
     if !after.is_empty() {
-        // One that fails leaves the partition with its present leader, until the controller's next leader balancing.
+        // If an election fails, the partition keeps its current leader until the controller's next leader
+        // rebalance.
         client.elect(Some(&after.iter().map(name).collect::<Vec<_>>()), false)?;
     }
     match global.json || lacks_room {
@@ -79,7 +79,8 @@ pub fn run(args: &RebalanceArgs, global: &GlobalArgs, out: &mut dyn Write) -> Re
     }
 }
 
-/// The brokers that take part, with their racks.
+/// Returns the rack of each broker that is not excluded. Fails if one of them is down or a user topic is
+/// being reassigned.
 fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<String>>, CtlError> {
     let mut brokers = client.describe_cluster()?.brokers;
     if let Some(unknown) = excluded.iter().find(|id| brokers.iter().all(|broker| broker.id != **id)) {
@@ -99,9 +100,9 @@ fn racks(client: &mut Client, excluded: &[i32]) -> Result<BTreeMap<i32, Option<S
     Ok(brokers.into_iter().map(|broker| (broker.id, broker.rack)).collect())
 }
 
-/// What a plan starts from.
+/// The current placement, which is the input of the plan.
 struct Placement {
-    /// Those that have all their replicas on the brokers that take part.
+    /// The partitions that have no replica on an excluded broker.
     partitions: Vec<Placed>,
     room: Room,
     /// The internal topics to which the controller may be adding replicas.
@@ -170,7 +171,7 @@ fn changes<'a>(before: &'a [Placed], after: &'a [Placed]) -> impl Iterator<Item 
     before.iter().zip(after).filter(|(from, to)| from != to)
 }
 
-/// Shows the plan as JSON if there are `omissions` to include.
+/// Writes the plan: as JSON if `omissions` is given, otherwise as tables.
 fn show(
     before: &[Placed],
     after: &[Placed],

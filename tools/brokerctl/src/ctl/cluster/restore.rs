@@ -38,7 +38,8 @@ pub struct RestoreArgs {
     /// Restore although the original cluster wrote a point within the last two intervals
     #[arg(long)]
     force: bool,
-    /// Only check that the point's objects exist, and show the topics that it does not cover; works on the running cluster too
+    /// Only check that the point's objects exist, and show the topics that it does not cover; works on the
+    /// running cluster too
     #[arg(long)]
     dry_run: bool,
 }
@@ -155,7 +156,7 @@ fn write_plan(plan: &RestorePlan, out: &mut dyn Write) -> std::io::Result<()> {
     out.flush()
 }
 
-/// Reports the progress on standard error until the restore is complete. Nodes may restart meanwhile.
+/// Reports the progress on standard error until the restore is complete. Tolerates node restarts.
 fn follow(global: &GlobalArgs) -> Result<(), CtlError> {
     let (mut heard, mut reported, mut last_line) = (Instant::now(), Instant::now(), String::new());
     loop {

@@ -1,4 +1,4 @@
-//! Reading as a member of a group: partitions come and go, what has been printed is committed.
+//! Consuming as a member of a consumer group. Offsets are committed only for records that have been printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -14,16 +14,16 @@ use super::reader::Reader;
 use crate::client::{Client, Heartbeat, Member, TopicPartition};
 use crate::ctl::CtlError;
 
-/// As `auto.commit.interval.ms` of Kafka's consumer.
+/// The default of `auto.commit.interval.ms` in Kafka's consumer.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long giving up partitions may take: one round and a commit.
+/// The time allowed for revoking partitions, which takes one poll and a commit.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a member without partitions looks whether it should stop.
+/// How often a member without partitions checks whether it should stop.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
-/// How long a member that reads only what is there waits for partitions that others hold.
+/// Without `--follow`, how long a member waits for a non-empty assignment.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Joins `group`, reads what it is given until the end or until `stop`, commits, and leaves.
+/// Joins `group`, consumes the assigned partitions to their end or until `stop` is set, commits, and leaves.
 pub fn read(
     args: &ConsumeArgs,
     group: &str,
@@ -43,7 +43,7 @@ pub fn read(
         empty_since: Some(Instant::now()),
     };
     let outcome = session.run(client, stop, out);
-    // What has been printed counts also when reading ended with an error.
+    // Commit the printed records even if consuming failed.
     let commit = match out.flush() {
         Ok(()) => session.commit(client),
         Err(_) => Ok(()),
@@ -57,10 +57,10 @@ struct Session<'a> {
     group: &'a str,
     member: Member,
     reader: Reader<'a>,
-    /// What the group knows to be read.
+    /// The last committed offsets of the assigned partitions.
     committed: BTreeMap<TopicPartition, i64>,
     next_commit: Instant,
-    /// Since when the member has had no partition.
+    /// When the assignment became empty; `None` while the member has partitions.
     empty_since: Option<Instant>,
 }
 
@@ -94,7 +94,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Whoever does not follow stops at the end of what it was given, or when others keep everything.
+    /// Without `--follow`, the member stops at the end of its partitions, or if it is assigned none in time.
     fn is_finished(&self) -> bool {
         match self.empty_since {
             Some(since) => !self.args.follow && since.elapsed() >= PATIENCE,
@@ -102,7 +102,7 @@ impl Session<'_> {
         }
     }
 
-    /// Gives up what is not in `partitions`, begins what is new.
+    /// Commits and revokes the partitions that are no longer assigned, and starts consuming the new ones.
     fn take(&mut self, client: &mut Client, partitions: BTreeSet<TopicPartition>) -> Result<(), CtlError> {
         if !self.reader.consumer.assignment().is_subset(&partitions) {
             self.commit(client)?;
@@ -112,13 +112,15 @@ impl Session<'_> {
         let had = self.reader.consumer.assignment();
         let mut new = partitions.difference(&had).peekable();
         if new.peek().is_some() {
-            // A member without partitions does not poll, so its metadata may be of former topics.
+            // A member without partitions does not poll, so its topics may have been recreated since the last
+            // metadata refresh.
             let recreated = self.reader.refresh(client)?;
             self.forget_committed(&recreated);
             let committed = client.committed(self.group)?;
             for partition in new {
                 let known = committed.get(partition).map(|committed| committed.offset);
-                // A start that nobody has committed yet is committed too, so that the group's lag is known.
+                // Without a committed offset, the next commit includes the start position, so that the
+                // group's lag is known.
                 self.committed.extend(known.map(|offset| (partition.clone(), offset)));
                 self.reader.consumer.assign(partition.clone(), known);
             }
@@ -142,7 +144,7 @@ impl Session<'_> {
         self.empty_since = Some(Instant::now());
     }
 
-    /// Commits what has been printed since the last time.
+    /// Commits the positions that have changed since the last commit.
     fn commit(&mut self, client: &mut Client) -> Result<(), CtlError> {
         self.next_commit = Instant::now() + COMMIT_INTERVAL;
         let moved: BTreeMap<TopicPartition, i64> = self
@@ -156,7 +158,7 @@ impl Session<'_> {
             return Ok(());
         }
         match client.commit(self.group, Some(self.member.identity()), &moved) {
-            // The member's epoch has moved on: a heartbeat tells the new one.
+            // The member epoch is stale; a heartbeat returns the current one.
             Err(error) if error.code() == Some(ErrorCode::STALE_MEMBER_EPOCH) => {
                 let heartbeat = client.heartbeat(&mut self.member)?;
                 if heartbeat == Heartbeat::Lost {

@@ -1,12 +1,12 @@
-//! `brokerctl consume`: records as lines, by assignment of partitions or as a member of a group.
+//! `brokerctl consume`: prints records, with manual partition assignment or as a group member.
 //!
 //! | file | owns |
 //! |---|---|
-//! | this | options, and reading by assignment |
+//! | this | options, and manual assignment |
 //! | `position` | the syntax of `--from` and `--until` |
-//! | `reader` | printing what the client's consumer reports |
-//! | `printer` | a record as a line |
-//! | `group` | membership: partitions that come and go, commits, leaving |
+//! | `reader` | handling of consumer events |
+//! | `printer` | record formatting |
+//! | `group` | group membership: rebalances, commits, leaving |
 //! | `share` | consuming from a share group |
 
 mod group;
@@ -41,24 +41,27 @@ pub struct ConsumeArgs {
     /// Comma-separated partitions to consume [default: all]
     #[arg(long, short, value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
-    /// Consume as a member of this group: resume from its committed offsets, commit printed records, and leave on exit
+    /// Consume as a member of this group: resume from its committed offsets, commit printed records, and
+    /// leave on exit
     #[arg(long, short, value_name = "GROUP")]
     group: Option<String>,
     /// With --group, do not commit offsets
     #[arg(long, requires = "group")]
     no_commit: bool,
-    /// Consume from a queue as a member of this share group, and accept each record after printing it; without --follow, stop
-    /// when no more records are available
+    /// Consume from a queue as a member of this share group, and accept each record after printing it;
+    /// without --follow, stop when no more records are available
     #[arg(long, value_name = "GROUP", conflicts_with_all = NOT_FOR_SHARE_GROUPS)]
     share: Option<String>,
     /// With --share, release the printed records on exit instead; this counts toward their delivery limit
     #[arg(long, requires = "share", conflicts_with_all = NOT_FOR_SHARE_GROUPS, conflicts_with_all = ["reject", "follow"])]
     release: bool,
-    /// With --share, reject the printed records instead: they become dead letters, or are dropped if the group has no topic for them
+    /// With --share, reject the printed records instead: they become dead letters, or are dropped if the
+    /// group has no topic for them
     #[arg(long, requires = "share", conflicts_with_all = NOT_FOR_SHARE_GROUPS)]
     reject: bool,
-    /// Start position: earliest, latest, an offset, -N (the last N offsets of each partition) or @TIME (a date, or Unix time in
-    /// milliseconds); with --group, applies only to partitions without a committed offset
+    /// Start position: earliest, latest, an offset, -N (the last N offsets of each partition) or @TIME (a
+    /// date, or Unix time in milliseconds); with --group, applies only to partitions without a committed
+    /// offset
     #[arg(
         long,
         short = 'o',
@@ -94,7 +97,7 @@ pub struct ConsumeArgs {
     null: std::vec::Vec<u8>,
 }
 
-/// Which records of transactions a consumer sees, by Kafka's names.
+/// Kafka's `isolation.level`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Isolation {
     /// All records, including those of aborted and open transactions

@@ -1,4 +1,4 @@
-//! One record as a line of output.
+//! Formatting of consumed records.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -14,7 +14,7 @@ use crate::ctl::format::Shown;
 use crate::ctl::schema::Decoder;
 use crate::ctl::{CtlError, GlobalArgs};
 
-/// Writes records as the command line asks for.
+/// Writes records in the format selected on the command line.
 pub struct Printer<'a> {
     args: &'a ConsumeArgs,
     json: bool,
@@ -23,7 +23,7 @@ pub struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    /// A printer for these options. A program gets the records' own bytes; on a terminal they cannot do more than be read.
+    /// Records are written unchanged to a pipe or file. On a terminal, their control characters are escaped.
     pub fn new(args: &'a ConsumeArgs, global: &GlobalArgs) -> Result<Printer<'a>, CtlError> {
         let client = [args.key_type, args.value_type]
             .contains(&Encoding::Schema)
@@ -33,7 +33,8 @@ impl<'a> Printer<'a> {
         Ok(Printer { args, json: global.json, is_for_terminal: global.is_for_terminal, decoder })
     }
 
-    /// The JSON of a part with a schema, and the encoding to print it in. What cannot be decoded is printed as hex.
+    /// Decodes a key or value that has a schema to JSON, and returns the encoding to print it in. Falls back
+    /// to hex if decoding fails.
     fn decode(
         &self,
         partition: &TopicPartition,

@@ -1,4 +1,4 @@
-//! Prints what a consumer reports: records to standard output, notices and progress to standard error.
+//! Prints consumer events: records to standard output, notices and progress to standard error.
 
 use std::io::{IsTerminal, Write, stdout};
 
@@ -11,7 +11,6 @@ use crate::ctl::progress::Progress;
 
 /// A consumer and its output.
 pub struct Reader<'a> {
-    /// The source of the records.
     pub consumer: Consumer,
     printer: Printer<'a>,
     progress: Progress,

@@ -20,7 +20,8 @@ use crate::ctl::signals::stop_on_signals;
 
 /// Without `--follow`, how long to wait for unfinished records that are not delivered.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Fetches are sized so that printing one takes at most this long, which is well within the shortest lock of 15 s.
+/// Fetches are sized so that printing one takes at most this long, which is well within the shortest lock of
+/// 15 s.
 const PRINT_TARGET: Duration = Duration::from_secs(1);
 const FIRST_FETCH_RECORDS: u64 = 16;
 
@@ -76,7 +77,7 @@ impl ShareReader<'_> {
                 return polled;
             }
 
-            // A record that was released now would come back at once, until it is out of deliveries.
+            // Releasing now would redeliver the records immediately, until they reach the delivery limit.
             let acknowledged = if self.args.release { Ok(()) } else { self.acknowledge(client) };
             polled.and(acknowledged)?;
         }

@@ -1,15 +1,14 @@
-//! A dashboard for Grafana: traffic, latency, topics, groups, disks and replicas at a look.
+//! The Grafana overview dashboard: traffic, latency, topics, groups, disks and replicas.
 
 use serde_json::{Value, json};
 
-/// What is drawn.
+/// A time series panel.
 #[derive(Debug)]
 pub struct Panel {
-    /// Its heading.
     pub title: &'static str,
     /// Grafana's name of the unit.
     pub unit: &'static str,
-    /// What is asked of Prometheus, and the legend of each line.
+    /// Pairs of a PromQL query and its legend format.
     pub queries: &'static [(&'static str, &'static str)],
 }
 
@@ -21,7 +20,7 @@ const fn panel(
     Panel { title, unit, queries }
 }
 
-/// Rows with their panels. In queries `$job` and `$instance` are what is chosen above the dashboard.
+/// The rows and their panels. `$job` and `$instance` in queries are dashboard variables.
 pub static ROWS: &[(&str, &[Panel])] = &[
     (
         "Cluster",
@@ -278,12 +277,12 @@ pub static ROWS: &[(&str, &[Panel])] = &[
     ),
 ];
 
-/// Grafana's grid is so wide.
+/// The number of columns in Grafana's grid.
 const WIDTH: usize = 24;
 const PANELS_IN_A_ROW: usize = 3;
 const HEIGHT: usize = 8;
 
-/// The dashboard as Grafana imports it.
+/// Renders the dashboard in Grafana's import format.
 pub fn json() -> String {
     let mut panels = Vec::new();
     let mut y = 0;

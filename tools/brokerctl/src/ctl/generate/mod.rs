@@ -1,7 +1,7 @@
 //! `brokerctl generate`: files for Prometheus and Grafana.
 //!
-//! - [`alerts`]: what is worth an alert; `docs/monitor.md` has the same table;
-//! - [`dashboard`]: what to look at.
+//! - [`alerts`]: the Prometheus alert rules, which `docs/monitor.md` also lists;
+//! - [`dashboard`]: the Grafana dashboard.
 
 pub mod alerts;
 pub mod dashboard;
@@ -12,7 +12,6 @@ use clap::Subcommand;
 
 use super::error::CtlError;
 
-/// Files that others' programs take.
 #[derive(Debug, Subcommand)]
 pub enum GenerateCommand {
     /// Print Prometheus alert rules: 'brokerctl generate alert-rules > /etc/prometheus/broker.rules.yml'

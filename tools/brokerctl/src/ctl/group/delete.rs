@@ -18,8 +18,8 @@ pub struct DeleteArgs {
     /// Group ids; the groups must have no active members
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Keep the groups and delete only their committed offsets for this topic or these partitions, such as orders:0,3
-    /// (repeatable); 'group delete-offsets' shows them first
+    /// Keep the groups and delete only their committed offsets for this topic or these partitions, such as
+    /// orders:0,3 (repeatable); 'group delete-offsets' shows them first
     #[arg(long, short, value_name = "TOPIC[:PARTITIONS]")]
     topic: Vec<TopicChoice>,
     /// Succeed if a group does not exist
@@ -27,7 +27,6 @@ pub struct DeleteArgs {
     if_exists: bool,
 }
 
-/// Runs `group delete`.
 pub fn run(client: &mut Client, args: &DeleteArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut failure = None;
     for group in &args.groups {

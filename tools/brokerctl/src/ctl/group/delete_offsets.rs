@@ -35,7 +35,7 @@ pub struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// The topics need not exist any more.
+    /// Loads the group's offsets for `topics`, which may have been deleted.
     pub fn of(client: &mut Client, group: &'a str, topics: &[TopicChoice]) -> Result<Self, CtlError> {
         // The empty group id can have offsets, but cannot be described.
         let is_share = !group.is_empty() && client.describe_group(group)?.is_share();
@@ -79,7 +79,6 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Runs `group delete-offsets`.
 pub fn run(
     client: &mut Client,
     args: &DeleteOffsetsArgs,

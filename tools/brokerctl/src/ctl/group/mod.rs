@@ -7,8 +7,8 @@
 //! | `delete_offsets` | `group delete-offsets` |
 //! | `redrive/` | `group redrive` |
 //! | `share` | the check for a share group |
-//! | `reset` | `group reset`: what to do, to which partitions, and doing it |
-//! | `offsets_file` | files of offsets |
+//! | `reset` | `group reset` |
+//! | `offsets_file` | the parser for `group reset --from-file` |
 
 mod delete;
 mod delete_offsets;
@@ -28,7 +28,6 @@ pub use self::share::find_share_group;
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, Topic, TopicPartition, select_partitions};
 
-/// What to do with groups.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List groups with their types and states
@@ -57,12 +56,11 @@ pub fn run(command: &GroupCommand, global: &GlobalArgs, out: &mut dyn Write) -> 
     }
 }
 
-/// `orders` or `orders:0,3`: a topic, and which of its partitions if not all.
+/// A topic with an optional partition list, such as `orders` or `orders:0,3`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicChoice {
-    /// The topic's name.
     pub topic: String,
-    /// Its partitions; none: all.
+    /// An empty list selects all partitions.
     pub partitions: Vec<i32>,
 }
 
@@ -89,7 +87,7 @@ impl FromStr for TopicChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<TopicChoice, String> {
-        // A topic's name has no colon.
+        // Topic names cannot contain a colon.
         let (topic, partitions) = match text.split_once(':') {
             Some((topic, partitions)) => (topic, partitions.split(',').map(str::parse).collect()),
             None => (text, Ok(Vec::new())),

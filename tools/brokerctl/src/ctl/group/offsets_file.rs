@@ -1,4 +1,4 @@
-//! Files of offsets: what `group reset --export`, Kafka's tool and rpk write, and what spreadsheets make of them.
+//! Parses offset files as written by `group reset --export`, Kafka's tool, rpk and spreadsheets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,13 @@ use protocol::client::text::printable;
 
 use crate::client::TopicPartition;
 
-/// What stands between the fields of a line; the first that gives a row is taken.
+/// Candidate field separators. The first one that yields a valid row is used.
 const SEPARATORS: [fn(char) -> bool; 4] =
     [|char| char == ',', |char| char == ';', |char| char == '\t', char::is_whitespace];
-/// What a header calls the offset, as far as it is clear that this one is meant.
+/// The normalized header names of the offset column, in order of preference.
 const OFFSET_NAMES: [&str; 3] = ["offset", "newoffset", "currentoffset"];
 
-/// Where a header says that things are.
+/// The index of each column.
 #[derive(Debug, Clone, Copy)]
 struct Columns {
     group: Option<usize>,
@@ -29,18 +29,18 @@ struct Row<'f> {
     offset: i64,
 }
 
-/// Reads lines of topic, partition and offset, or of group, topic, partition and offset, of which those of `group` count. A header may name the columns
-/// in any order.
+/// Parses lines of `topic,partition,offset` or `group,topic,partition,offset`, ignoring other groups than
+/// `group`. An optional header may list the columns in any order.
 ///
 /// # Errors
-/// Which line is wrong, or that there is no offset for the group.
+/// Fails if a line is invalid or a duplicate, or if the file has no offsets for the group.
 pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
     let mut offsets = BTreeMap::new();
     let mut columns = None;
     let mut others = BTreeSet::new();
     for (number, line) in text.lines().enumerate() {
         let line = line.trim();
-        // Spreadsheets write rows without content, and a line that names their separator.
+        // Spreadsheets write empty rows, and a `sep=` line that declares the separator.
         let is_empty = line.chars().all(|char| char.is_whitespace() || ",;\"".contains(char));
         if is_empty || line.starts_with('#') || line.starts_with("sep=") {
             continue;
@@ -75,20 +75,20 @@ pub fn parse_offsets(text: &str, group: &str) -> Result<BTreeMap<TopicPartition,
     }
 }
 
-/// The fields of a line, without quotes around them and without empty ones at the end.
+/// Splits a line into unquoted fields, dropping trailing empty ones.
 fn fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
     let mut fields = vec![String::new()];
     let mut is_quoted = false;
     let merges = is_separator(' ');
     let mut chars = line.chars().peekable();
     while let Some(char) = chars.next() {
-        let field = fields.last_mut().expect("there is always one");
+        let field = fields.last_mut().expect("fields is never empty");
         match char {
-            // Two quotes within quotes are one.
+            // A doubled quote inside quotes is a literal quote.
             '"' if is_quoted && chars.next_if_eq(&'"').is_some() => field.push('"'),
             '"' => is_quoted = !is_quoted,
             char if is_separator(char) && !is_quoted => {
-                // Several blanks are one separator.
+                // Consecutive whitespace counts as one separator.
                 if !(merges && field.is_empty()) {
                     fields.push(String::new());
                 }
@@ -102,7 +102,7 @@ fn fields(line: &str, is_separator: fn(char) -> bool) -> Vec<String> {
     fields.into_iter().map(|field| field.trim().to_owned()).collect()
 }
 
-/// The columns that a header names; `None` if the line is none.
+/// Returns `None` if the line is not a header.
 fn header(fields: &[String]) -> Option<Columns> {
     let plain = |field: &String| field.to_lowercase().replace([' ', '-', '_'], "");
     let names: Vec<String> = fields.iter().map(plain).collect();
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_file_without_offsets_for_the_group_is_refused() {
         assert!(parse_offsets("topic,partition,offset\n", "g").is_err());
-        let reason = parse_offsets("billing,t,0,5\n", "biling").expect_err("of another group");
+        let reason = parse_offsets("billing,t,0,5\n", "biling").expect_err("the offsets belong to another group");
         assert_eq!(reason, "no offsets for group 'biling', only for 'billing'");
     }
 }

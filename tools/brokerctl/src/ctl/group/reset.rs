@@ -37,7 +37,8 @@ Examples:
 pub struct ResetArgs {
     /// Group id
     group: String,
-    /// Require a share group, and create one if the group does not exist; an existing share group needs no flag
+    /// Require a share group, and create one if the group does not exist; an existing share group needs no
+    /// flag
     #[arg(long)]
     share: bool,
     /// Topic, optionally with partitions, such as orders:0,3 (repeatable)
@@ -59,7 +60,7 @@ pub struct ResetArgs {
     export: bool,
 }
 
-/// Where to; one of them.
+/// The reset target. Exactly one option is required.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct TargetArgs {
@@ -75,17 +76,16 @@ struct TargetArgs {
     /// Shift the committed offsets by N, which may be negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Reset to the first record at or after this time: 2026-01-31, 2026-01-31T12:30:00Z, -2h (two hours ago), or Unix time in
-    /// milliseconds
+    /// Reset to the first record at or after this time: 2026-01-31, 2026-01-31T12:30:00Z, -2h (two hours
+    /// ago), or Unix time in milliseconds
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     to_datetime: Option<i64>,
-    /// Reset to the offsets in this file of topic,partition,offset lines, as written by --export; a header, a leading group column,
-    /// and semicolons, tabs or spaces as separators are also accepted
+    /// Reset to the offsets in this file of topic,partition,offset lines, as written by --export; a header, a
+    /// leading group column, and semicolons, tabs or spaces as separators are also accepted
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
 
-/// Runs `group reset`.
 pub fn run(client: &mut Client, args: &ResetArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     // Committing offsets creates a group, but --all-topics needs an existing one.
     let found =
@@ -180,7 +180,7 @@ fn read_offsets(path: &std::path::Path, group: &str) -> Result<BTreeMap<TopicPar
     offsets.map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
 }
 
-/// The topics of these partitions, all of which have to exist.
+/// Looks up the topics of `partitions`. Fails if a topic or partition does not exist.
 fn with_topics(
     client: &mut Client,
     partitions: Vec<TopicPartition>,

@@ -1,4 +1,4 @@
-//! The check of the commands that require a share group.
+//! Group lookup for the commands that require a share group.
 
 use crate::client::{Client, GroupDescription};
 use crate::ctl::CtlError;

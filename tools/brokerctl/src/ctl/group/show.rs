@@ -38,7 +38,6 @@ pub struct DescribeArgs {
     all: bool,
 }
 
-/// Runs `group list`.
 pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let groups = client.list_groups(&args.state, &args.kind)?;
     if json {
@@ -63,7 +62,6 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
     write_table(out, &["GROUP", "TYPE", "STATE", "PROTOCOL", "COORDINATOR"], &rows).map_err(CtlError::stdout)
 }
 
-/// Runs `group describe`.
 pub fn describe(
     client: &mut Client,
     args: &DescribeArgs,
@@ -90,14 +88,14 @@ pub fn describe(
 struct Report {
     group: GroupDescription,
     committed: BTreeMap<TopicPartition, Committed>,
-    /// Partitions that the group has committed or that a member has, with the first and the next offset of their logs. A partition
-    /// that does not exist any more has none.
+    /// The log start and end offsets of each partition that has a stored offset or is assigned. `None` if the
+    /// partition was deleted or is offline.
     logs: BTreeMap<TopicPartition, Option<LogRange>>,
-    /// How many of them exist and have no leader, so that nobody knows their lag.
+    /// The number of offline partitions in `logs`. Their lag is unknown.
     leaderless: usize,
-    /// Of a share group, which has no committed offsets.
+    /// Set for a share group, which has no committed offsets.
     share_offsets: Option<ShareOffsets>,
-    /// Of a share group, if the principal may describe them.
+    /// Set for a share group, if the principal may describe its configs.
     share_configs: Option<ShareConfigs>,
 }
 
@@ -130,7 +128,7 @@ impl Report {
         Ok(Report { group, committed, logs: logs.collect(), leaderless, share_offsets, share_configs })
     }
 
-    /// How many offsets a partition has after what is committed; `None` if nothing is committed or the partition is gone.
+    /// Returns `None` if no offset is committed or the partition's log range is unknown.
     fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         if let Some(offsets) = &self.share_offsets {
             return offsets.get(partition).lag;
@@ -353,7 +351,7 @@ mod tests {
     #[test]
     fn tables_show_who_reads_what_and_what_changes() {
         let mut out = Vec::new();
-        report().write(false, &mut out).expect("a vector takes everything");
+        report().write(false, &mut out).expect("writing to a Vec cannot fail");
         let text = String::from_utf8(out).expect("text");
         assert!(text.starts_with("group g   consumer   Reconciling   assignor uniform   epoch 4 (assignment 4)   coordinator 1   1 member   lag 9\n"), "{text}");
         assert!(text.contains("t:0,1 (target t:0)"), "{text}");

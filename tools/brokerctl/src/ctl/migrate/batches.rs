@@ -1,41 +1,40 @@
-//! From what a cluster gives to a consumer to what a copy is given: the same batches at the same offsets, and no gap.
+//! Converts fetched source batches for appending to the target: the same batches at the same offsets, without
+//! gaps.
 //!
-//! Of transactions only what was committed is copied. Their markers, what was aborted and what compaction has taken away leave gaps; empty batches fill these, so that the
-//! copy ends where its original ends and committed offsets mean the same in both.
+//! Only committed transactional records are copied. Transaction markers, aborted batches and compacted
+//! records leave gaps, which are filled with empty batches. The target log therefore has the source's end
+//! offset, and committed offsets are valid in both clusters.
 
 use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{BatchError, copy_without_producer, fill_gap, iter_batches};
 
-/// Batches that continue a copy.
+/// Batches to append to a target partition.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Converted {
-    /// The batches, one behind the other.
+    /// The concatenated batches.
     pub bytes: Vec<u8>,
-    /// Where the copy ends with them.
+    /// The target's log end offset after the append.
     pub end: i64,
-    /// Records in them.
     pub records: u64,
 }
 
-/// Why batches cannot be copied.
 #[derive(Debug, thiserror::Error)]
 pub enum NotCopied {
-    /// One is damaged, or of an old format.
+    /// A batch is corrupt or has a legacy message format.
     #[error("cannot read the record batch at offset {offset}: {error}{}", old_format(error))]
     Unreadable {
-        /// Where it begins, or the one before ends.
+        /// The fetch offset, or the end offset of the preceding batch.
         offset: i64,
-        /// Why not.
         error: BatchError,
     },
-    /// The copy ends amid a batch of its original.
+    /// The target log ends inside a source batch.
     #[error(
         "the target partition ends at offset {end}, inside the source batch that starts at {base_offset}, so it is not a copy of this partition"
     )]
     Amid {
-        /// Where the copy ends.
+        /// The target's log end offset.
         end: i64,
-        /// Where the batch begins.
+        /// The base offset of the source batch.
         base_offset: i64,
     },
 }
@@ -49,7 +48,8 @@ fn old_format(error: &BatchError) -> &'static str {
     }
 }
 
-/// Converts the answer to a fetch from `position`, for a copy that ends at `copied`, which is not behind it.
+/// Converts the records fetched at `position` for a target log that ends at `target_end`, which is at most
+/// `position`.
 pub fn convert(
     records: &[u8],
     mut aborted: AbortedTransactions,
@@ -57,7 +57,7 @@ pub fn convert(
     position: i64,
 ) -> Result<Converted, NotCopied> {
     let mut converted = Converted { end: copied, ..Converted::default() };
-    // What has been looked at, though nothing of it is copied.
+    // The end offset of the scanned batches, including skipped ones.
     let mut seen = copied;
     for batch in iter_batches(records).tolerate_cut_tail() {
         let unreadable = |error| NotCopied::Unreadable { offset: seen.max(position), error };
@@ -90,7 +90,7 @@ mod tests {
     use protocol::messages::fetch::AbortedTransaction;
     use protocol::records::{BatchBuilder, BatchOptions, EndTxnMarker, RecordIter, assign, end_txn_marker};
 
-    /// A batch of `count` records at `base_offset`, of a transaction if there is a producer.
+    /// A batch of `count` records at `base_offset`, transactional if `producer` is set.
     fn batch(base_offset: i64, count: i32, producer: Option<i64>) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchOptions {
             base_offset,
@@ -113,11 +113,12 @@ mod tests {
         bytes
     }
 
-    /// Offsets of all records, after a check that the batches have no gap and no producer.
+    /// Returns the offsets of all records, and asserts that the batches are contiguous and have no producer
+    /// id.
     fn offsets(converted: &Converted, from: i64) -> Vec<i64> {
         let (mut next, mut offsets) = (from, Vec::new());
         for batch in iter_batches(&converted.bytes) {
-            let batch = batch.expect("a batch").checked().expect("a sound one");
+            let batch = batch.expect("a batch").checked().expect("a valid batch");
             assert_eq!(batch.base_offset(), next);
             assert!(!batch.has_producer_id() && !batch.is_control());
             next = batch.next_offset();
@@ -133,7 +134,7 @@ mod tests {
     fn committed_records_keep_their_offsets_and_everything_else_leaves_gaps_without_holes() {
         let log = [
             batch(5, 2, None),
-            // Compaction has taken 7 to 9.
+            // Compaction has removed offsets 7 to 9.
             batch(10, 1, Some(1)),
             batch(11, 2, Some(2)),
             marker(13, 1, false),
@@ -146,13 +147,13 @@ mod tests {
             let named = AbortedTransaction { producer_id: 1, first_offset: 10, ..Default::default() };
             AbortedTransactions::of(Some(&[named]))
         };
-        let all = convert(&log, aborted(), 0, 5).expect("sound");
+        let all = convert(&log, aborted(), 0, 5).expect("valid batches");
         assert_eq!(offsets(&all, 0), [5, 6, 11, 12, 15]);
-        assert_eq!(all.end, 17, "the copy ends behind the last marker, as the original does");
-        let rest = convert(&log, aborted(), 13, 13).expect("sound");
+        assert_eq!(all.end, 17, "like the source, the copy ends after the last marker");
+        let rest = convert(&log, aborted(), 13, 13).expect("valid batches");
         assert_eq!((offsets(&rest, 13), rest.end), (vec![15], 17));
         assert_eq!(
-            convert(&log, aborted(), 17, 17).expect("sound"),
+            convert(&log, aborted(), 17, 17).expect("valid batches"),
             Converted { end: 17, ..Default::default() }
         );
     }
@@ -161,7 +162,7 @@ mod tests {
     fn a_long_aborted_transaction_is_passed_over_piece_by_piece() {
         let named = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
         let piece = convert(&batch(0, 3, Some(1)), AbortedTransactions::of(Some(&[named])), 0, 0);
-        let piece = piece.expect("sound");
+        let piece = piece.expect("valid batches");
         assert_eq!((offsets(&piece, 0), piece.end), (vec![], 3));
     }
 

@@ -1,4 +1,4 @@
-//! How far each partition has come: written by the workers that copy, read by who reports.
+//! Per-partition progress, which the copy workers update and the main thread reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,75 +11,76 @@ use uuid::Uuid;
 use super::verification::Verification;
 use crate::client::TopicPartition;
 
-/// About this much before a checkpoint is compared again, in case the source has rewritten records but not the checkpoint's batch.
+/// Roughly this many bytes before a checkpoint are compared again, in case the source has rewritten records
+/// but not the checkpoint's batch.
 const OVERLAP_BYTES: f64 = 256.0 * 1024.0;
 
 /// Which records a run compares.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Coverage {
-    /// All of them.
     #[default]
     All,
-    /// Those that no earlier run has verified.
+    /// Records that no earlier run has verified.
     Unverified,
-    /// The last ones that earlier runs have copied, and new ones.
+    /// The last records that earlier runs copied, and all new records.
     TailAndNew,
-    /// Only the last ones that earlier runs have copied.
+    /// Only the last records that earlier runs copied.
     Tail,
 }
 
-/// One partition that is being copied.
+/// The progress of one partition's migration.
 #[derive(Debug, Clone)]
 pub struct Copying {
-    /// The original's id: the `migration.source` of the copy's topic.
+    /// The target topic's `migration.source`, which identifies the source topic.
     pub source: String,
     /// The id of the source topic.
     pub topic_id: Uuid,
-    /// Which worker copies it.
+    /// The index of the worker that copies the partition.
     pub worker: usize,
-    /// The original's first offset.
+    /// The source's log start offset.
     pub start: i64,
-    /// The first offset that an empty copy should get. Records before it were deleted before the migration began.
+    /// The first offset that an empty copy should get. Records before it were deleted before the migration
+    /// began.
     pub first_expected: i64,
-    /// The end of what no open transaction holds back in the original.
+    /// The source's last stable offset.
     pub stable: i64,
-    /// The original's end.
+    /// The source's high watermark.
     pub end: i64,
-    /// When that was last seen to move.
+    /// When the source's high watermark was last seen to change.
     pub moved: Instant,
-    /// The copy's end, once it is known.
+    /// The target's log end offset, if known.
     pub copied: Option<i64>,
-    /// The value of `copied` before a failed write made it unknown.
+    /// The value of `target_end` before a failed write made it unknown.
     pub last_copied: Option<i64>,
-    /// Where the copy has been told to begin.
+    /// The highest log start offset that was sent to the target and acknowledged.
     pub told_start: i64,
-    /// How far both were compared.
     pub verification: Verification,
     /// Records from this offset on are not compared.
     pub check_limit: i64,
-    /// Since when the source has to confirm the checkpoint, because it may have restarted or changed its leader.
+    /// Set while the checkpoint must be confirmed against the source, which may have restarted or changed its
+    /// leader.
     pub unconfirmed_since: Option<Instant>,
-    /// About how many bytes an offset stands for.
+    /// The estimated average size of an offset, in bytes.
     pub bytes_per_offset: f64,
-    /// What keeps it from going on at present.
+    /// The latest transient error. A successful write clears it.
     pub trouble: Option<String>,
-    /// Why it does not go on at all.
+    /// Set once copying has stopped permanently.
     pub ended: Option<Ended>,
 }
 
-/// Why a partition is not copied any further.
+/// The reason why a partition is no longer copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// The topic takes records of producers now.
+    /// The cutover has happened: the target topic accepts producers.
     Switched,
     /// The copy differs from its source. The message concerns the whole topic.
     Diverged(String),
-    /// This.
+    /// A non-retriable error occurred.
     Failed(String),
 }
 
 impl Copying {
-    /// One of which nothing is known but its original.
+    /// Starts from the source partition's offsets and size. The target's state is not known yet.
     pub fn new(source: String, topic_id: Uuid, (start, stable, end): (i64, i64, i64), bytes: u64) -> Copying {
         Copying {
             source,
@@ -102,17 +103,17 @@ impl Copying {
         }
     }
 
-    /// Where copying goes on.
+    /// The next offset to fetch from the source.
     pub fn position(&self) -> i64 {
         self.copied.unwrap_or(0).max(self.start)
     }
 
-    /// The last log end offset that the target confirmed. Unlike `copied`, it survives a failed write.
+    /// The last log end offset that the target confirmed. Unlike `target_end`, it survives a failed write.
     pub fn confirmed_end(&self) -> Option<i64> {
         self.copied.or(self.last_copied)
     }
 
-    /// Offsets that the copy lacks.
+    /// The number of offsets that remain to be copied.
     pub fn behind(&self) -> i64 {
         (self.end - self.position()).max(0)
     }
@@ -134,22 +135,21 @@ impl Copying {
             && self.checked() >= self.offsets_to_check().end
     }
 
-    /// Notes a failure, after which the source may come back with a shorter log.
+    /// Records a transient error, after which the source may come back with a shorter log.
     pub fn note_trouble(&mut self, trouble: String) {
         (self.trouble, self.unconfirmed_since) = (Some(trouble), Some(Instant::now()));
     }
 
-    /// Whether the copy has all that can be copied now.
+    /// Whether the target has reached the source's last stable offset.
     pub fn is_caught_up(&self) -> bool {
         self.copied.is_some_and(|copied| copied >= self.stable)
     }
 
-    /// Whether somebody still copies it.
     pub fn is_going_on(&self) -> bool {
         self.ended.is_none()
     }
 
-    /// The original has been looked at.
+    /// Records the offsets from a fetch response of the source.
     pub fn looked(&mut self, start: i64, stable: i64, end: i64) {
         if end != self.end {
             self.moved = Instant::now();
@@ -158,45 +158,43 @@ impl Copying {
     }
 }
 
-/// What all have in common.
+/// The state shared by the workers and the main thread.
 #[derive(Debug, Default)]
 pub struct Board {
     partitions: Mutex<BTreeMap<TopicPartition, Copying>>,
     stopped: AtomicBool,
     checks: AtomicBool,
     coverage: Mutex<Coverage>,
-    /// Topics whose originals may have fewer records than were copied.
+    /// Compacted source topics, which may have fewer records than were copied.
     compacted: Mutex<BTreeSet<String>>,
     counts: Mutex<Counts>,
     /// Offsets that the source deleted before they were copied, until they are reported.
     deleted: Mutex<Vec<(TopicPartition, Range<i64>)>>,
 }
 
-/// What was done so far.
+/// The totals of this run.
 #[derive(Debug, Clone, Default)]
 pub struct Counts {
     /// Bytes that were copied.
     pub bytes: u64,
-    /// Records that were compared and are the same.
+    /// The number of records verified as identical.
     pub same: u64,
-    /// Records that are not the same in both.
+    /// The number of records that differ between the clusters.
     pub different: u64,
-    /// The first of them, in words.
+    /// Descriptions of the first differences.
     pub differences: Vec<String>,
 }
 
 impl Board {
-    /// All partitions.
     pub fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Copying>> {
-        self.partitions.lock().expect("nobody panics with it")
+        self.partitions.lock().expect("no thread panics with the lock")
     }
 
-    /// What was done.
     pub fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().expect("nobody panics with it")
+        self.counts.lock().expect("no thread panics with the lock")
     }
 
-    /// Adds partitions that are not there yet, spread over `workers`.
+    /// Adds the partitions that are not tracked yet, and assigns them round-robin to `workers`.
     pub fn add(&self, partitions: impl IntoIterator<Item = (TopicPartition, Copying)>, workers: usize) {
         let mut known = self.partitions();
         for (partition, copying) in partitions {
@@ -205,36 +203,33 @@ impl Board {
         }
     }
 
-    /// Changes one partition.
     pub fn update(&self, partition: &TopicPartition, change: impl FnOnce(&mut Copying)) {
         if let Some(copying) = self.partitions().get_mut(partition) {
             change(copying);
         }
     }
 
-    /// What a worker is to copy.
+    /// Returns a snapshot of the worker's active partitions.
     pub fn of(&self, worker: usize) -> BTreeMap<TopicPartition, Copying> {
         let partitions = self.partitions();
         let own = partitions.iter().filter(|(_, copying)| copying.worker == worker && copying.is_going_on());
         own.map(|(partition, copying)| (partition.clone(), copying.clone())).collect()
     }
 
-    /// The topic is compacted in the old cluster.
+    /// Records that the source topic is compacted.
     pub fn note_compacted(&self, topic: &str) {
-        self.compacted.lock().expect("nobody panics with it").insert(topic.to_owned());
+        self.compacted.lock().expect("no thread panics with the lock").insert(topic.to_owned());
     }
 
-    /// Whether it is.
     pub fn is_compacted(&self, topic: &str) -> bool {
-        self.compacted.lock().expect("nobody panics with it").contains(topic)
+        self.compacted.lock().expect("no thread panics with the lock").contains(topic)
     }
 
-    /// The workers are to come to their end.
+    /// Signals the workers to exit.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Whether they are.
     pub fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
     }
@@ -244,7 +239,8 @@ impl Board {
         *self.coverage.lock().expect("no thread panics with the lock") = coverage;
     }
 
-    /// The copy of a partition ends here.
+    /// Records the target's log end offset. The first call for a partition also determines where verification
+    /// starts.
     pub fn found(&self, partition: &TopicPartition, end: i64) {
         let coverage = *self.coverage.lock().expect("no thread panics with the lock");
         self.update(partition, |copying| {
@@ -264,7 +260,8 @@ impl Board {
         });
     }
 
-    /// Records the offsets that an append with the log start offset `start` skipped. Call it before [`Board::found`].
+    /// Records the offsets that an append with the log start offset `start` skipped. Call it before
+    /// [`ProgressTracker::set_target_end`].
     pub fn note_deleted_before(&self, partition: &TopicPartition, start: i64) {
         let expected = |copying: &Copying| Some(copying.copied?.max(copying.first_expected));
         let expected = self.partitions().get(partition).and_then(expected);
@@ -281,12 +278,11 @@ impl Board {
         std::mem::take(&mut self.deleted.lock().expect("no thread panics with the lock"))
     }
 
-    /// From now on the workers compare what is copied, too.
+    /// Makes the workers verify records in addition to copying them.
     pub fn begin_checks(&self) {
         self.checks.store(true, Ordering::Relaxed);
     }
 
-    /// Whether they do.
     pub fn checks(&self) -> bool {
         self.checks.load(Ordering::Relaxed)
     }

@@ -1,7 +1,8 @@
 //! How far each copy has been verified, so that `finish` need not read everything again.
 //!
-//! Checkpoints are stored as the committed offsets of a group in the target cluster. They only save time: without one, a partition is
-//! verified from its start. A failure to load or store them is therefore only a warning.
+//! Checkpoints are stored as the committed offsets of a group in the target cluster. They only save time:
+//! without one, a partition is verified from its start. A failure to load or store them is therefore only a
+//! warning.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +15,15 @@ use crate::client::{Client, ClientError, Committed, CommittedOffsets, TopicParti
 /// The group whose offsets are the checkpoints.
 pub const GROUP: &str = "__brokerctl_migrate";
 
-/// Identifies the last source batch that was verified. A log loses only its tail, so while this batch is unchanged, all earlier ones are.
+/// Identifies the last source batch that was verified. A log loses only its tail, so while this batch is
+/// unchanged, all earlier ones are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The offset after the batch.
     pub end: i64,
-    /// The epoch of the source leader that wrote it.
+    /// The epoch of the source leader that wrote the batch.
     leader_epoch: i32,
-    /// Covers its records, timestamps, producer id and sequence number.
+    /// Covers the batch's records, timestamps, producer id and sequence number.
     crc: u32,
 }
 
@@ -53,7 +55,6 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// The stored checkpoints.
     pub fn load(&mut self, new: &mut Client) -> BTreeMap<TopicPartition, Checkpoint> {
         let committed = new.committed(GROUP).inspect_err(|error| self.warn(error)).unwrap_or_default();
         let parsed =

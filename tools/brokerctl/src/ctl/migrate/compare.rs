@@ -1,40 +1,38 @@
-//! Whether a copy holds what its original holds, record by record.
+//! Compares the records of a source partition and its copy.
 //!
-//! Batches that are equal byte by byte are compared no further. Compaction of the original may have taken records since they were copied: the copy may have more of
-//! a compacted topic, never less.
+//! Batches with the same offset, size and CRC are not decoded. The source may have been compacted since the
+//! records were copied, so the copy of a compacted topic may have more records than the source, but never
+//! fewer.
 
 use protocol::client::isolation::AbortedTransactions;
 use protocol::records::{BatchError, BatchView, RecordIter, copy_without_producer, decompress, iter_batches};
 
 const MOST_DECOMPRESSED_BYTES: usize = 1 << 30;
 
-/// What both clusters answer to a fetch from the same offset.
+/// The records that both clusters return for a fetch at the same offset.
 pub struct Answers<'a> {
-    /// Of the original.
     pub original: &'a [u8],
-    /// The original's aborted transactions.
+    /// The source's aborted transactions.
     pub aborted: AbortedTransactions,
-    /// Of the copy.
     pub copy: &'a [u8],
 }
 
-/// How far the two were compared, and what they have in common.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Compared {
-    /// Up to this offset.
+    /// The exclusive end offset of the compared range.
     pub end: i64,
-    /// Records that are the same.
+    /// The number of identical records.
     pub same: u64,
-    /// Offsets of records that the copy lacks, or has with other content.
+    /// Offsets of records that are missing or different in the copy.
     pub wrong: Vec<i64>,
-    /// Offsets of records that only the copy has, and that compaction may have removed from the original.
+    /// Offsets of records that only the copy has, and that compaction may have removed from the source.
     pub extra: Vec<i64>,
 }
 
-/// One record, as far as two of them are compared.
+/// The compared fields of a record: offset, timestamp, key, value and headers.
 type Content = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-/// Compares what lies from `from` on and before `to`.
+/// Compares the records in `from..to`, as far as both responses cover that range.
 pub fn compare(answers: Answers<'_>, from: i64, to: i64) -> Result<Compared, BatchError> {
     let Answers { original, mut aborted, copy } = answers;
     let (mut batches, mut left_out) = (Vec::new(), Vec::new());
@@ -60,7 +58,7 @@ pub fn compare(answers: Answers<'_>, from: i64, to: i64) -> Result<Compared, Bat
             copies.push(batch);
         }
     }
-    // With nothing to tell there is nothing left there.
+    // An empty response means that the cluster has no more records in the range.
     let told = |answer: &[u8], end: i64| if answer.is_empty() { to } else { end };
     let end = told(original, original_end).min(told(copy, copy_end)).min(to);
     let mut compared = Compared { end, ..Compared::default() };
@@ -150,10 +148,10 @@ mod tests {
         builder.build().expect("compressed").to_vec()
     }
 
-    /// The original after compaction has left only the records at these offsets of it.
+    /// The batch after compaction has retained only the given offsets.
     fn compacted(whole: &[u8], left: &[i64]) -> Vec<u8> {
         let batch = BatchView::parse(whole).expect("a batch");
-        let payload = decompress(&batch, 1 << 20).expect("sound");
+        let payload = decompress(&batch, 1 << 20).expect("valid batch");
         let mut builder = BatchBuilder::replacing(&batch, None).expect("a codec");
         for record in RecordIter::new(&batch, &payload) {
             let record = record.expect("a record");
@@ -166,7 +164,7 @@ mod tests {
 
     fn compared(original: &[u8], copy: &[u8], from: i64) -> Compared {
         let answers = Answers { original, aborted: AbortedTransactions::of(None), copy };
-        compare(answers, from, i64::MAX).expect("sound batches")
+        compare(answers, from, i64::MAX).expect("valid batches")
     }
 
     fn copied(original: &[u8]) -> Vec<u8> {
@@ -205,9 +203,9 @@ mod tests {
     fn where_one_has_nothing_left_the_other_is_read_to_the_end() {
         let batch = batch(0, &["a", "b"], -1);
         let answers = |original, copy| Answers { original, aborted: AbortedTransactions::of(None), copy };
-        let extra = compare(answers(&[], &batch), 0, 2).expect("sound");
+        let extra = compare(answers(&[], &batch), 0, 2).expect("valid batches");
         assert_eq!(extra, Compared { end: 2, same: 0, wrong: vec![], extra: vec![0, 1] });
-        let missing = compare(answers(&batch, &[]), 0, 2).expect("sound");
+        let missing = compare(answers(&batch, &[]), 0, 2).expect("valid batches");
         assert_eq!(missing, Compared { end: 2, same: 0, wrong: vec![0, 1], extra: vec![] });
     }
 

@@ -1,7 +1,7 @@
-//! Which topic configs a copy needs in order to behave like its original.
+//! Selects the topic configs that a copy needs in order to behave like its source topic.
 //!
-//! Effective values are compared, whatever their source: Kafka reports `retention.ms` as a default when `log.retention.hours` sets it, and
-//! the defaults of two clusters may differ.
+//! Effective values are compared, whatever their source: Kafka reports `retention.ms` as a default when
+//! `log.retention.hours` sets it, and the defaults of two clusters may differ.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use coord::config::MIGRATION_SOURCE;
 
 use crate::client::ConfigEntry;
 
-/// They name brokers of the old cluster, or another migration.
+/// These configs refer to brokers of the source cluster, or to another migration.
 const NOT_COPIED: [&str; 3] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas", MIGRATION_SOURCE];
 
-/// Configs that decide which records are deleted and which timestamps they have. A topic is not copied without them.
+/// Configs that decide which records are deleted and which timestamps they have. A topic is not copied
+/// without them.
 const REQUIRED: [&str; 6] = [
     "cleanup.policy",
     "delete.retention.ms",
@@ -23,37 +24,35 @@ const REQUIRED: [&str; 6] = [
     "retention.ms",
 ];
 
-/// A config's effective value in the new cluster.
+/// A config's effective value in the target cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Current {
-    /// The value.
     pub value: String,
-    /// Whether it is set on the topic itself.
+    /// Whether the config is set on the topic itself.
     pub is_own: bool,
 }
 
 /// A config to set on a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CarriedConfig {
-    /// Its name.
     pub name: String,
-    /// Its effective value in the old cluster.
+    /// The effective value in the source cluster.
     pub value: String,
-    /// Where the old cluster says that value comes from.
+    /// The config source that the source cluster reports, such as `default`.
     pub source: &'static str,
-    /// The value that the copy would have otherwise; `None` if the new cluster does not know the config.
+    /// The value that the copy would have otherwise; `None` if the target cluster does not know the config.
     pub replaces: Option<String>,
-    /// Why the new cluster rejects it, if it does.
+    /// The reason, if the target cluster rejects the config.
     pub rejection: Option<String>,
 }
 
 impl CarriedConfig {
-    /// Whether records could be lost or changed without it.
+    /// Whether records could be lost or changed without this config.
     pub fn is_required(&self) -> bool {
         REQUIRED.contains(&self.name.as_str())
     }
 
-    /// What the migration does with it, as a table cell.
+    /// The migration's action for this config, as a table cell.
     pub fn action(&self) -> String {
         match &self.rejection {
             None => "set".to_owned(),
@@ -72,7 +71,7 @@ impl CarriedConfig {
     }
 }
 
-/// The configs of `original` to set on a copy that has, or would have, the `current` ones.
+/// Returns the source topic's configs to set on a copy that has, or would have, the `current` ones.
 pub fn to_carry(original: &[ConfigEntry], current: &BTreeMap<String, Current>) -> Vec<CarriedConfig> {
     let carried = original.iter().filter(|config| !NOT_COPIED.contains(&config.name.as_str()));
     let carried = carried.filter_map(|config| {
@@ -80,9 +79,10 @@ pub fn to_carry(original: &[ConfigEntry], current: &BTreeMap<String, Current>) -
         let current = current.get(name);
         let is_needed = match current {
             None => config.is_set(),
-            // An operator's choice for the copy stays, unless it would delete records that the original keeps.
+            // Keep an operator's override on the copy, unless it would delete records that the source
+            // retains.
             Some(current) if current.is_own => deletes_sooner(name, &current.value, value),
-            // An override must also survive later changes of the new cluster's defaults.
+            // An override must also survive later changes of the target cluster's defaults.
             Some(_) if config.is_own => true,
             Some(current) => current.value != value && !is_more_durable(name, &current.value, value),
         };

@@ -1,8 +1,9 @@
-//! One worker: fetches its partitions from the source cluster and appends the batches to their copies, until it is stopped.
+//! One worker: fetches its partitions from the source cluster and appends the batches to their copies, until
+//! it is stopped.
 //!
-//! The client routes the requests and tracks stale leaders. The worker does not use the client's `Consumer`, because it copies
-//! batches without decoding them, takes its fetch offsets from the target's log end offsets, and retries failed requests to
-//! either cluster indefinitely.
+//! The client routes the requests and tracks stale leaders. The worker does not use the client's `Consumer`,
+//! because it copies batches without decoding them, takes its fetch offsets from the target's log end
+//! offsets, and retries failed requests to either cluster indefinitely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
@@ -25,20 +26,19 @@ use crate::client::{
 
 const FETCH: FetchLimits =
     FetchLimits { partition_max_bytes: 4 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
-/// With several leaders, none may keep the others waiting for long.
+/// The fetch wait with several leaders. It is short so that an idle leader does not delay the others.
 const MAX_WAIT_AMONG_LEADERS_MS: i32 = 50;
-/// After a failure, and while there is nothing to do.
+/// The sleep after a failure, and while the worker has no partitions.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Between two questions where a copy ends.
+/// The interval between empty appends that probe the target's log end offsets.
 const QUESTIONS: Duration = Duration::from_secs(2);
 /// How long a worker compares before it copies again.
 const CHECK_SLICE: Duration = Duration::from_millis(100);
-/// Differences that are told one by one.
+/// The maximum number of differences that are described individually.
 const DIFFERENCES_MAX: usize = 20;
 
 type Partitions = BTreeMap<TopicPartition, Copying>;
 
-/// A worker.
 pub struct Worker<'a> {
     number: usize,
     board: &'a Board,
@@ -47,12 +47,11 @@ pub struct Worker<'a> {
     rounds: usize,
     last_checked: Option<TopicPartition>,
     asked: Option<Instant>,
-    /// Answers without a batch, in a row, although there should be some.
+    /// The number of consecutive empty fetch responses below the last stable offset, by partition.
     empty: BTreeMap<TopicPartition, u32>,
 }
 
 impl<'a> Worker<'a> {
-    /// The worker with this number.
     pub fn new(number: usize, board: &'a Board, old: &Side, new: &Side) -> Worker<'a> {
         Worker {
             number,
@@ -66,7 +65,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Copies until the board says stop.
+    /// Copies until the tracker signals a stop.
     pub fn run(mut self) {
         while !self.board.is_stopped() {
             let own = self.board.of(self.number);
@@ -100,7 +99,8 @@ impl<'a> Worker<'a> {
         self.board.update(partition, |copying| copying.ended = Some(ended));
     }
 
-    /// Stops copying a partition that differs from its source at `first..=last`, and records that in the target cluster.
+    /// Stops copying a partition that differs from its source at `first..=last`, and records that in the
+    /// target cluster.
     fn diverge(&mut self, partition: &TopicPartition, copying: &Copying, (first, last): (i64, i64)) {
         let (topic, mismatch) = (&partition.topic, Mismatch { partition: partition.partition, first, last });
         let ended = match mismatch::record(&mut self.new.client, topic, &copying.source, mismatch) {
@@ -115,7 +115,8 @@ impl<'a> Worker<'a> {
         self.end(partition, ended);
     }
 
-    /// Stops copying a topic's partitions if it is no longer a sound copy of `source`. Returns whether it has.
+    /// Stops copying a topic's partitions if it is no longer marked as a valid copy of `source_id`. Returns
+    /// whether they were stopped.
     fn end_if_unmarked(&mut self, topic: &str, source: &str) -> Result<bool, ClientError> {
         let ended = match Mark::read(&mut self.new.client, topic, source)? {
             Mark::Copy => return Ok(false),
@@ -130,7 +131,8 @@ impl<'a> Worker<'a> {
         Ok(true)
     }
 
-    /// Asks each leader once for the partitions that it leads, and copies what comes.
+    /// Fetches once from each source leader and appends the batches to the target, or probes the target if
+    /// that is due.
     fn round(&mut self, own: &Partitions) -> Result<(), ClientError> {
         let mut names: Vec<&str> = own.keys().map(|partition| partition.topic.as_str()).collect();
         names.dedup();
@@ -139,7 +141,7 @@ impl<'a> Worker<'a> {
         if self.fail_recreated(own) || self.fail_denied(own) {
             return Ok(());
         }
-        // Now and then also for copies that do not grow: whether they are copies still.
+        // Probe idle partitions periodically too, to detect that they are no longer copies.
         let is_time = self.asked.is_none_or(|asked| asked.elapsed() >= QUESTIONS);
         let is_asked = |copying: &Copying| copying.copied.is_none() || is_time;
         let questions = own.iter().filter(|(_, copying)| is_asked(copying));
@@ -150,7 +152,7 @@ impl<'a> Worker<'a> {
             return self.send(questions);
         }
         self.rounds += 1;
-        // Otherwise those that come first would fill all answers.
+        // Rotate the order, so that the first partitions do not fill every response.
         let turned = own.iter().cycle().skip(self.rounds % own.len()).take(own.len());
         let positions = turned.map(|(partition, copying)| (partition.clone(), copying.position()));
         let options = FetchOptions {
@@ -169,7 +171,8 @@ impl<'a> Worker<'a> {
         self.read_alone(own)
     }
 
-    /// Stops copying partitions whose source topic was recreated, so that no copy mixes two topics. Returns whether there were any.
+    /// Stops copying partitions whose source topic was recreated, so that no copy mixes two topics. Returns
+    /// whether there were any.
     fn fail_recreated(&self, own: &Partitions) -> bool {
         let mut found = false;
         for (partition, copying) in own {
@@ -182,7 +185,8 @@ impl<'a> Worker<'a> {
         found
     }
 
-    /// Stops copying topics that the target cluster denies, which would otherwise look leaderless. Returns whether there were any.
+    /// Stops copying topics that the target cluster denies, which would otherwise look leaderless. Returns
+    /// whether there were any.
     fn fail_denied(&mut self, own: &Partitions) -> bool {
         let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         let mut denied: Vec<_> = own
@@ -205,7 +209,7 @@ impl<'a> Worker<'a> {
         !denied.is_empty()
     }
 
-    /// Reads partitions and makes of the answers what their copies get.
+    /// Fetches from the next source leader, and converts the response into appends for the target.
     fn read(&mut self, own: &Partitions, round: &mut FetchRound) -> Result<Vec<CopyBatches>, ClientError> {
         let mut pieces = Vec::new();
         let (mut gone, mut replaced) = (Vec::new(), Vec::new());
@@ -250,7 +254,8 @@ impl<'a> Worker<'a> {
         Ok(pieces)
     }
 
-    /// A partition that gives nothing although it should is read by itself. If it then has nothing, compaction has removed the rest.
+    /// Fetches one partition that keeps returning no records, in a separate request. If that is empty too and
+    /// the topic is compacted, compaction has removed the remaining records.
     fn read_alone(&mut self, own: &Partitions) -> Result<(), ClientError> {
         let stuck = self.empty.iter().find(|(_, count)| **count >= EMPTY_RESPONSES_MAX);
         let Some(partition) = stuck.map(|(partition, _)| partition.clone()) else { return Ok(()) };
@@ -278,7 +283,8 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Finds out where partitions begin whose records have been deleted since.
+    /// Refreshes the log start offsets after OFFSET_OUT_OF_RANGE, and detects a source that is now shorter
+    /// than its copy.
     fn look_for_start(&mut self, own: &Partitions, gone: &[TopicPartition]) -> Result<(), ClientError> {
         if gone.is_empty() {
             return Ok(());
@@ -301,7 +307,7 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Has pieces appended by the leaders of the copies.
+    /// Sends the appends to the target's leaders and records the results.
     fn send(&mut self, pieces: Vec<CopyBatches>) -> Result<(), ClientError> {
         let sent: BTreeMap<TopicPartition, (usize, i64)> = pieces
             .iter()
@@ -335,7 +341,8 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Verifies the partitions round-robin, one step each, so that one that always gets more records does not starve the others.
+    /// Verifies the partitions round-robin, one step each, so that one that always gets more records does not
+    /// starve the others.
     fn check(&mut self) -> Result<(), ClientError> {
         let (own, began) = (self.board.of(self.number), Instant::now());
         let next = own.keys().position(|partition| Some(partition) > self.last_checked.as_ref()).unwrap_or(0);
@@ -377,7 +384,7 @@ impl<'a> Worker<'a> {
                 }
             }
         }
-        // Only now, so that a partition with a mismatch never counts as verified.
+        // Update the progress last, so that a partition with a mismatch never counts as verified.
         self.board.update(partition, |now| {
             now.verification = verification;
             if result.is_ok() && now.unconfirmed_since == copying.unconfirmed_since {
@@ -448,20 +455,20 @@ fn piece(partition: &TopicPartition, copying: &Copying, converted: Converted) ->
     CopyBatches {
         partition: partition.clone(),
         source: copying.source.clone(),
-        // The copy cannot begin behind its own end.
+        // The target's log start offset cannot exceed its log end offset.
         log_start_offset: copying.start.min(converted.end),
         records: converted.bytes,
     }
 }
 
-/// What the copy gets of an answer.
+/// Converts a partition's fetch response into batches for the target.
 fn converted(copying: &Copying, data: &PartitionData<'_>) -> Result<Converted, NotCopied> {
     let records = data.records.as_ref().map(|records| records.contiguous()).unwrap_or_default();
     let aborted = AbortedTransactions::of(data.aborted_transactions.as_deref());
     let (copied, position) = (copying.copied.unwrap_or(0), copying.position());
     let mut converted = convert(&records, aborted, copied, position)?;
     if records.is_empty() && position > copied && position >= data.last_stable_offset {
-        // All before it has been deleted.
+        // The source has deleted all records below `position`.
         protocol::records::fill_gap(copied, position, &mut converted.bytes);
         converted.end = position;
     }
@@ -475,7 +482,7 @@ mod tests {
     use super::super::follow::Telling;
     use super::*;
 
-    /// A board with one partition, whose source has the offsets `start..end`.
+    /// A tracker with one partition, whose source has the offsets `start..end`.
     fn board(start: i64, end: i64) -> (Board, TopicPartition) {
         let (board, partition) = (Board::default(), TopicPartition::new("t", 0));
         board.add([(partition.clone(), Copying::new(String::new(), Uuid::nil(), (start, end, end), 0))], 1);

@@ -1,8 +1,7 @@
-//! How far `migrate finish` got, which each of its errors states.
+//! The progress of `migrate finish`, which is appended to each of its errors.
 
 use crate::ctl::CtlError;
 
-/// The state of the cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cutover {
     /// The target topics are still copies.
@@ -11,7 +10,7 @@ pub enum Cutover {
     Requested,
     /// The target topics accept producers, and nothing more is copied.
     Done,
-    /// Another run of `finish` did it, which the error itself says.
+    /// Another run of `finish` switched the topics, which the error already states.
     DoneElsewhere,
 }
 

@@ -1,4 +1,5 @@
-//! `brokerctl migrate finish`: waits until nobody uses the old topics any more, copies the rest, and lets producers write to the copies.
+//! `brokerctl migrate finish`: waits until the source topics are idle, copies the remaining records, and
+//! opens the copies to producers.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -22,7 +23,7 @@ use crate::ctl::table::count_text;
 
 const LOOK: Duration = Duration::from_millis(100);
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Copies that do not grow for so long will not.
+/// The minimum time without progress after which copying and verification count as stalled.
 const STALLED: Duration = Duration::from_secs(60);
 
 /// Options of `migrate finish`.
@@ -108,7 +109,8 @@ fn import_schemas(
     remarks.iter().try_for_each(|remark| telling.event(remark, "remark", json!({ "text": remark })))
 }
 
-/// Waits until the originals do not change any more, their copies have everything and nobody reads them. Answers since when they stand still.
+/// Waits until the source topics are idle, fully copied and verified, and have no active consumers. Returns
+/// when they last received records.
 fn wait_until_still(
     migration: &mut Migration<'_>,
     planned: &[Planned],
@@ -118,7 +120,7 @@ fn wait_until_still(
 ) -> Result<Instant, CtlError> {
     let begun = Instant::now();
     let (quiet, wait) = (Duration::from_secs(args.quiet), Duration::from_secs(args.wait));
-    // While nobody uses the old topics any more and the copies grow, nobody has to be waited for.
+    // While the source topics are idle, any progress in copying or verifying restarts the timeout.
     let (mut waits_since, mut copied) = (begun, 0);
     let (mut is_confirming, mut topics_checked) = (false, begun);
     loop {

@@ -1,4 +1,5 @@
-//! `brokerctl migrate`: copies what is there, compares it, and follows what comes in until the topics are switched.
+//! `brokerctl migrate`: copies the existing records, verifies them, and then follows new records until the
+//! topics are switched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write, stderr};
@@ -20,18 +21,17 @@ use crate::ctl::CtlError;
 use crate::ctl::schema;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
 
-/// Between two looks at the board.
 const LOOK: Duration = Duration::from_millis(200);
-/// Without a terminal a line is enough so often.
+/// The interval between progress lines if standard error is not a terminal.
 const LINE: Duration = Duration::from_secs(30);
-/// Between two looks at what groups have committed.
+/// The interval between copies of committed offsets.
 const GROUPS: Duration = Duration::from_secs(5);
-/// Between two looks for new topics and partitions.
+/// The interval between scans for new topics and partitions.
 const TOPICS: Duration = Duration::from_secs(30);
-/// Where the copies were so short a time ago their originals are now: they follow.
+/// The copies count as caught up once they reach the source's end offsets within this time of sampling them.
 const CLOSE: Duration = Duration::from_secs(5);
 
-/// What is told to whoever watches: people read lines, programs JSON.
+/// Writes events to standard output, as text or JSON, and the progress line to standard error.
 pub struct Telling<'o> {
     out: &'o mut dyn Write,
     is_json: bool,
@@ -40,12 +40,11 @@ pub struct Telling<'o> {
 }
 
 impl<'o> Telling<'o> {
-    /// Nothing is told yet.
     pub fn new(out: &'o mut dyn Write, is_json: bool) -> Telling<'o> {
         Telling { out, is_json, is_drawn: false, drawn: Instant::now() }
     }
 
-    /// Something has happened.
+    /// Reports an event: `line` in text mode, or `fields` with the name `event` in JSON mode.
     pub fn event(&mut self, line: &str, event: &str, mut fields: Value) -> Result<(), CtlError> {
         self.wipe();
         fields["event"] = event.into();
@@ -69,14 +68,14 @@ impl<'o> Telling<'o> {
         Ok(())
     }
 
-    /// How far it is, in place of what was told before.
+    /// Redraws the progress line on a terminal, and otherwise prints it periodically.
     pub fn progress(&mut self, line: &str) {
         let is_terminal = stderr().is_terminal();
         if !is_terminal && self.drawn.elapsed() < LINE {
             return;
         }
         let line = printable(line);
-        // Whoever cannot see the line does without it.
+        // Progress output is best effort.
         let _ = match is_terminal {
             true => write!(stderr(), "\r\x1b[K{line}"),
             false => writeln!(stderr(), "{line}"),
@@ -97,7 +96,6 @@ impl Drop for Telling<'_> {
     }
 }
 
-/// What is being waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Copying,
@@ -105,7 +103,7 @@ enum Phase {
     Following,
 }
 
-/// Shows what would be done.
+/// Prints the plan without changing anything.
 pub fn dry_run(
     migration: &mut Migration<'_>,
     args: &RunArgs,
@@ -192,7 +190,7 @@ fn show_plan(
     writeln!(out, "No changes were made.").map_err(CtlError::stdout)
 }
 
-/// What `finish` will do with the source's schemas.
+/// Returns notes on how `finish` will handle the source's schemas.
 fn check_schemas(migration: &mut Migration<'_>, copied: &[&str]) -> Vec<String> {
     let checked = schema::migrate(&mut migration.old, &mut migration.new, copied, schema::Stage::Start);
     checked.unwrap_or_else(|error| vec![format!("warning: 'migrate finish' {error}")])
@@ -210,7 +208,7 @@ fn copied_names<'p>(planned: &'p [Planned], args: &PrepareArgs) -> Vec<&'p str> 
     planned.iter().filter(|topic| is_copied(topic, args)).map(|topic| topic.old.name.as_str()).collect()
 }
 
-/// What the migration does with a topic: the stable value of the JSON field `todo`, and the table cell.
+/// The migration's action for a topic: the stable value of the JSON field `todo`, and the table cell.
 fn action(topic: &Planned, args: &PrepareArgs) -> (&'static str, &'static str) {
     match topic.state {
         TopicState::Missing => ("create and copy", "create and copy"),
@@ -232,7 +230,7 @@ fn action(topic: &Planned, args: &PrepareArgs) -> (&'static str, &'static str) {
     }
 }
 
-/// Copies, checks and follows.
+/// Runs the copy, verification and follow phases.
 pub fn run(
     migration: &mut Migration<'_>,
     args: &RunArgs,
@@ -286,22 +284,23 @@ pub fn run(
     })
 }
 
-/// About how many bytes so many offsets stand for.
 fn weight(copying: &Copying, offsets: i64) -> f64 {
     offsets.max(0) as f64 * copying.bytes_per_offset
 }
 
-/// How far a partition counts as compared.
+/// The partition's verified end offset, or `None` while its checkpoint is unconfirmed.
 fn confirmed(one: &Copying) -> Option<i64> {
     one.unconfirmed_since.is_none().then(|| one.checked())
 }
 
+/// Runs on the main thread while the workers copy: advances the phases, syncs groups, adds new topics and
+/// reports progress.
 struct Watch<'w> {
     args: &'w RunArgs,
     telling: Telling<'w>,
     phase: Phase,
     begun: Instant,
-    /// Where the copies have to be, and since when that has been the originals' end.
+    /// The offsets that end the current phase: the source's last stable offsets at `goal_set_at`.
     goal: BTreeMap<TopicPartition, i64>,
     goal_set: Instant,
     pace: Pace,
@@ -309,7 +308,7 @@ struct Watch<'w> {
     groups_seen: Option<Instant>,
     topics_seen: Instant,
     told: BTreeSet<String>,
-    /// The remarks on the ACLs and quotas of the last topics that were found.
+    /// The notes on the ACLs and quotas of the most recently discovered topics.
     access_remarks: Vec<String>,
 }
 
@@ -379,17 +378,18 @@ impl<'w> Watch<'w> {
         })
     }
 
-    /// How far a partition counts as copied. A copy that is longer than its source has to be examined first.
+    /// The offset up to which a partition counts as copied. A copy that is longer than its source has to be
+    /// examined first.
     fn copied(&self, one: &Copying) -> Option<i64> {
         one.copied.filter(|copied| *copied <= one.end && (!self.args.no_check || one.is_verified()))
     }
 
-    /// Goes on to the next phase if this one is over; answers whether all is done that was asked for.
+    /// Enters the next phase if the current one is complete. Returns whether the command is done.
     fn advance(&mut self, migration: &mut Migration<'_>) -> Result<bool, CtlError> {
         match self.phase {
             Phase::Copying if self.has_reached_goal(migration, |one| self.copied(one)) => {
                 if !self.args.once && self.goal_set.elapsed() > CLOSE {
-                    // Meanwhile the originals have grown.
+                    // The source may have grown since the goal was set.
                     self.set_goal(migration);
                     return Ok(false);
                 }
@@ -458,7 +458,7 @@ impl<'w> Watch<'w> {
                 });
             troubles.collect()
         };
-        // One that has passed and comes again is worth another line.
+        // An error that clears and recurs is reported again.
         self.told.retain(|told| troubles.contains(told));
         for trouble in troubles {
             if self.told.insert(trouble.clone()) {
@@ -468,7 +468,7 @@ impl<'w> Watch<'w> {
         Ok(())
     }
 
-    /// Groups are not worth the end of everything: what fails now is tried again.
+    /// A failure is not fatal: it is reported, and the next sync retries.
     fn look_at_groups(&mut self, migration: &mut Migration<'_>) -> Result<(), CtlError> {
         match migration.sync_groups() {
             Ok(groups) => self.groups = groups,
@@ -483,7 +483,8 @@ impl<'w> Watch<'w> {
         Ok(())
     }
 
-    /// Copies the ACLs of new topics, which the workers start on as soon as they are prepared. Removes those that would be exposed, and returns remarks.
+    /// Copies the ACLs of new topics, which the workers start on as soon as they are prepared. Removes the
+    /// topics that would be exposed, and returns notes.
     fn protect(&mut self, migration: &mut Migration<'_>, new: &mut Vec<Planned>) -> Vec<String> {
         let names = copied_names(new, &self.args.prepare);
         if names.is_empty() {
@@ -532,7 +533,7 @@ impl<'w> Watch<'w> {
                     .into_iter()
                     .try_for_each(|remark| self.telling.event(&remark, "remark", json!({ "text": remark })))
             }
-            // It is tried again.
+            // The next scan retries.
             Err(CtlError::Client(error)) if error.is_retriable() => {
                 migration.old.reset();
                 migration.new.reset();

@@ -1,4 +1,5 @@
-//! Copies the configs of groups, once per run. A config that the target cluster already sets for a group stays.
+//! Copies the configs of groups, once per run. A config that the target cluster already sets for a group
+//! stays.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,7 @@ fn copy(old: &mut Client, new: &mut Client, group: &str) -> Result<(), ClientErr
             None => changes.push(ConfigChange { name, operation: ConfigOperation::Set, value }),
         }
     }
-    // Some are valid only together.
+    // Try all changes in one request first, because some configs are valid only in combination.
     if changes.is_empty() || new.alter_configs(&resource, &changes, false).is_ok() {
         return Ok(());
     }

@@ -1,7 +1,8 @@
-//! Committed offsets of groups, brought from the old cluster to the new one again and again. As offsets are the same in both, they are taken as they are.
+//! Periodically copies committed offsets from the source cluster to the target. Records keep their offsets,
+//! so no translation is needed.
 //!
-//! A group that has members in the new cluster has been switched: it is left alone. Where somebody has committed more there than in the old cluster, the offset stays: it
-//! would be read twice.
+//! A group with members in the target cluster has been switched, and is skipped. A higher offset that another
+//! client has committed in the target is kept, because lowering it would redeliver records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,30 +12,31 @@ use super::board::Board;
 use super::selection::SelectionArgs;
 use crate::client::{Client, ClientError, Committed, GroupListing, TopicPartition};
 
-/// One group of the old cluster.
+/// The migration state of one source group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupState {
-    /// Its id.
     pub id: String,
-    /// Partitions of which it has committed offsets.
+    /// The number of migrated partitions for which the group has committed offsets.
     pub partitions: usize,
-    /// Those of them whose offset in the new cluster is another one.
+    /// The number of those partitions whose committed offset differs in the target cluster.
     pub different: usize,
-    /// Whether it has members in the old cluster.
+    /// Whether the group has members in the source cluster.
     pub is_used_in_old: bool,
-    /// Whether it has members in the new cluster.
+    /// Whether the group has members in the target cluster.
     pub is_used_in_new: bool,
 }
 
-/// Brings offsets over.
+/// Copies committed offsets to the target cluster.
 #[derive(Debug, Default)]
 pub struct GroupSync {
-    /// What was committed from here: nobody else has, as long as it stands there.
+    /// The offsets that this process has committed. While the target still has such an offset, no other
+    /// client has committed since.
     written: BTreeMap<(String, TopicPartition), i64>,
 }
 
 impl GroupSync {
-    /// Commits in the new cluster what has changed in the old one, and answers how the groups are. Without `writes` nothing is committed.
+    /// Compares the groups' offsets in both clusters and returns their states. If `commit` is set, commits
+    /// the changes in the target.
     pub fn sync(
         &mut self,
         (old, new): (&mut Client, &mut Client),
@@ -58,13 +60,13 @@ impl GroupSync {
             let wanted: BTreeMap<TopicPartition, Committed> = committed
                 .into_iter()
                 .filter_map(|(partition, committed)| {
-                    // A consumer that begins behind the end of the copy would be sent elsewhere.
+                    // An offset beyond the copy's log end offset would trigger the consumer's offset reset.
                     let offset = committed.offset.min(*ends.get(&partition)?);
                     Some((partition, Committed { offset, ..committed }))
                 })
                 .collect();
             let is_used_in_old = is_used(old, group)?;
-            // Members that have yet to commit something count as well.
+            // Include groups whose members have not committed yet.
             if wanted.is_empty() && !(is_used_in_old && reads(old, &group.id, &topics)?) {
                 continue;
             }
@@ -89,7 +91,7 @@ impl GroupSync {
                             self.written.insert((group.id.clone(), partition), at.offset);
                         }
                     }
-                    // A member has come in this moment.
+                    // A member has just joined.
                     Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
                         state.is_used_in_new = true;
                     }
@@ -101,7 +103,7 @@ impl GroupSync {
         Ok(states)
     }
 
-    /// What is to be committed of `wanted` where `found` is committed.
+    /// Returns the `desired` offsets to commit, given the target's `current` ones.
     fn changes(
         &self,
         group: &str,
@@ -136,7 +138,7 @@ fn reads(client: &mut Client, group: &str, topics: &BTreeSet<&str>) -> Result<bo
 fn is_used(client: &mut Client, group: &GroupListing) -> Result<bool, ClientError> {
     match group.state.as_str() {
         "Empty" | "Dead" => Ok(false),
-        // Old brokers do not tell in a list.
+        // Older brokers omit the state from ListGroups.
         "" => match client.describe_group(&group.id) {
             Ok(description) => Ok(!description.members.is_empty()),
             Err(ClientError::NoSuchGroup { .. }) => Ok(false),
@@ -160,7 +162,8 @@ mod tests {
         let mut sync = GroupSync::default();
         sync.written.insert(("g".to_owned(), partition(3)), 30);
         let wanted = offsets(&[(0, 5), (1, 5), (2, 5), (3, 5), (4, 5)]);
-        // 1 is the same, 2 was read further here, 3 was reset in the old cluster since it was brought here.
+        // Partition 1 is unchanged, 2 was consumed further in the target, and 3 was reset in the source after
+        // it was copied.
         let found = offsets(&[(0, 2), (1, 5), (2, 9), (3, 30)]);
         let changes = sync.changes("g", wanted.clone(), &found);
         assert_eq!(changes, offsets(&[(0, 5), (3, 5), (4, 5)]));

@@ -1,4 +1,4 @@
-//! What the steps of a migration have in common: both clusters, the board of the partitions, and the workers that copy.
+//! The state that all `migrate` subcommands share: both clusters, the progress tracker and the copy workers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,35 +20,27 @@ use super::{PrepareArgs, failed};
 use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
 use crate::ctl::{CtlError, GlobalArgs};
 
-/// Both clusters, and what is moved.
 pub struct Migration<'a> {
-    /// How the old cluster is reached.
     pub old_side: Side,
-    /// How the new cluster is reached.
     pub new_side: Side,
-    /// A client of the old cluster.
     pub old: Client,
-    /// A client of the new cluster.
     pub new: Client,
-    /// The old cluster's id.
     pub old_cluster: String,
-    /// How many brokers the new cluster has.
+    /// The number of unfenced brokers in the target cluster.
     new_brokers: usize,
-    /// What is moved.
     pub selection: &'a SelectionArgs,
-    /// How far everything is.
     pub board: Arc<Board>,
     /// How far earlier runs have verified the copies.
     pub checkpoints: Checkpoints,
     workers: usize,
     groups: GroupSync,
     group_configs: GroupConfigSync,
-    /// Somebody wants it to end.
+    /// Set by SIGINT or SIGTERM.
     interrupted: Arc<AtomicBool>,
 }
 
 impl<'a> Migration<'a> {
-    /// Looks at both clusters.
+    /// Connects to both clusters, and checks that they are distinct and that the target supports migration.
     pub fn open(
         sides: &SideArgs,
         selection: &'a SelectionArgs,
@@ -83,18 +75,20 @@ impl<'a> Migration<'a> {
         })
     }
 
-    /// What there is of the selected topics.
+    /// Returns the selected topics with their states in the target cluster.
     pub fn plan(&mut self) -> Result<Vec<Planned>, CtlError> {
         plan::plan(&mut self.old, &mut self.new, self.selection, &self.old_cluster)
     }
 
-    /// So many replicas a copy gets: as many as its original has, if there are brokers for them.
+    /// The default replication factor of a copy: that of the source topic, limited to the number of target
+    /// brokers.
     pub fn replicas_of(&self, topic: &Topic) -> i16 {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
         i16::try_from(replicas.min(self.new_brokers).max(1)).unwrap_or(i16::MAX)
     }
 
-    /// Makes the copies that are missing, gives others the partitions that their originals have got, and puts all of them on the board. Answers what is worth a line.
+    /// Creates missing copies, updates the configs and partition counts of existing ones, and starts tracking
+    /// them. Returns notes for the operator.
     pub fn prepare(&mut self, planned: &[Planned], args: &PrepareArgs) -> Result<Vec<String>, CtlError> {
         plan::require_no_problem(planned)?;
         let mut remarks = Vec::new();
@@ -148,7 +142,7 @@ impl<'a> Migration<'a> {
         Ok(remarks)
     }
 
-    /// Has the partitions of these topics copied.
+    /// Adds the partitions of `topics` to the tracker, from which the workers pick them up.
     pub fn put_on_board(
         &mut self,
         topics: &[&Planned],
@@ -188,7 +182,8 @@ impl<'a> Migration<'a> {
         Ok(())
     }
 
-    /// About how much the originals take on disk; nothing where nobody tells.
+    /// The approximate disk size of each source partition. Partitions whose leader reports no size are
+    /// omitted.
     pub fn sizes(&mut self, topics: &[&Planned]) -> BTreeMap<TopicPartition, u64> {
         let sources = || topics.iter().map(|topic| &topic.old);
         let partitions: Vec<TopicPartition> = sources().flat_map(Topic::topic_partitions).collect();
@@ -208,7 +203,7 @@ impl<'a> Migration<'a> {
         outcome
     }
 
-    /// Copies while `watch` looks on, which ends it.
+    /// Runs the workers until `monitor` returns.
     pub fn copy_while<T>(
         &mut self,
         watch: impl FnOnce(&mut Self) -> Result<T, CtlError>,
@@ -241,16 +236,15 @@ impl<'a> Migration<'a> {
         }
         self.checkpoints.store(&mut self.new, &self.board);
         checkpoints::remove_switched(&mut self.new, &self.board);
-        // A worker may have failed after `watch` last looked.
+        // A worker may have failed after the last check by `monitor`.
         outcome.and_then(|result| self.require_no_failure().map(|()| result))
     }
 
-    /// Whether somebody wants it to end.
     pub fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// Fails if a partition has failed for good.
+    /// Fails if a partition has failed permanently.
     pub fn require_no_failure(&self) -> Result<(), CtlError> {
         let failure = |(partition, copying): (&TopicPartition, &Copying)| match &copying.ended {
             Some(Ended::Failed(why)) => Some(format!("{partition}: {why}")),

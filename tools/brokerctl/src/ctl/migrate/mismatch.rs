@@ -1,7 +1,8 @@
-//! Remembers that a copy differs from its source.
+//! Records persistently that a copy differs from its source.
 //!
-//! The first mismatch is appended to the copy's `migration.source`. The topic then accepts neither producers nor further copies, and every
-//! step of every release refuses it. The mark outlives the evidence, which retention may delete, and goes away with the topic.
+//! The first mismatch is appended to the copy's `migration.source`. The topic then accepts neither producers
+//! nor further copies, and every `migrate` step of every release rejects it. The mark outlives the evidence,
+//! which retention may delete, and is deleted with the topic.
 
 use std::fmt;
 
@@ -10,14 +11,14 @@ use crate::client::{Client, ClientError, ConfigChange, ConfigOperation, ConfigRe
 
 const SEPARATOR: &str = " diverged ";
 
-/// Offsets of one partition at which the clusters differ. Records between the two may be the same.
+/// The range of offsets in which one partition differs between the clusters. Records inside the range may be
+/// identical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mismatch {
-    /// The partition's index.
     pub partition: i32,
     /// The first offset that differs.
     pub first: i64,
-    /// The last one.
+    /// The last offset that differs.
     pub last: i64,
 }
 
@@ -28,7 +29,7 @@ impl fmt::Display for Mismatch {
 }
 
 impl Mismatch {
-    /// The mismatch in `mark`, which is the `migration.source` of a copy of `source`.
+    /// Parses the mismatch in `mark`, the `migration.source` of a copy of `source_id`.
     pub fn parse(mark: &str, source: &str) -> Option<Mismatch> {
         let (partition, offsets) = mark.strip_prefix(source)?.strip_prefix(SEPARATOR)?.split_once(':')?;
         let (first, last) = offsets.split_once('-')?;
@@ -44,7 +45,7 @@ impl Mismatch {
         format!("offsets {} to {} of {topic}-{}", self.first, self.last, self.partition)
     }
 
-    /// The error of every step but `verify`.
+    /// The error message for every subcommand except `verify`.
     pub fn message(self, topic: &str) -> String {
         format!(
             "the clusters differ at {}, probably because the source lost records after they were copied; the target may have their \
@@ -57,18 +58,18 @@ impl Mismatch {
 /// The parsed `migration.source` of a target topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mark {
-    /// It accepts producers.
+    /// Not a copy: the topic accepts producers.
     None,
-    /// It is a copy of the source.
+    /// A copy of the source topic.
     Copy,
-    /// It is a copy that differs from the source.
+    /// A copy that differs from the source topic.
     Diverged(Mismatch),
-    /// It is a copy of this other topic.
+    /// A copy of another topic, with that topic's source id.
     Other(String),
 }
 
 impl Mark {
-    /// Interprets the config's `value` for the source topic `source`.
+    /// Interprets the config's `value` relative to the source topic `source_id`.
     pub fn of(value: Option<&str>, source: &str) -> Mark {
         match value.unwrap_or_default() {
             "" => Mark::None,
@@ -87,7 +88,8 @@ impl Mark {
     }
 }
 
-/// Stores `mismatch`, unless the topic has another one or is no longer a copy of `source`. Returns the resulting mark.
+/// Stores `mismatch`, unless the topic has another one or is no longer a copy of `source_id`. Returns the
+/// resulting mark.
 pub fn record(new: &mut Client, topic: &str, source: &str, mismatch: Mismatch) -> Result<Mark, ClientError> {
     let mark = Mark::read(new, topic, source)?;
     // Marking a topic that has been switched would lock out its producers.

@@ -1,27 +1,30 @@
-//! `brokerctl migrate`: moves topics and groups here from another cluster, while both are in use.
+//! `brokerctl migrate`: migrates topics and groups from a source cluster to a target cluster while both are
+//! in use.
 //!
-//! Records keep their offsets and timestamps, so what groups have committed means the same in both clusters. Nothing is kept outside of the clusters: where to go on, the
-//! copies tell, by their ends and by the config `migration.source`. So a migration can be stopped at any time, and gone on with from anywhere.
+//! Records keep their offsets and timestamps, so committed offsets are valid in both clusters. A target topic
+//! that is being migrated is called a *copy*. No state is kept outside the clusters: the copies' log end
+//! offsets and their `migration.source` config determine where to resume. A migration can therefore be
+//! stopped at any time and resumed from any machine.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `sides`, `selection` | the two clusters, and what is moved |
+//! | `endpoints`, `selection` | connection settings of both clusters; the topics and groups to migrate |
 //! | `source_topics` | the source topics, including those that a listing omits |
-//! | `plan` | what has become of each topic, and how a copy is made |
-//! | `configs` | which topic configs a copy gets |
-//! | `migration` | what all steps have in common |
-//! | `board` | how far each partition is |
-//! | `copier` | a worker, of which there are some |
-//! | `batches`, `compare` | record batches as copies get them; whether both have the same |
-//! | `verification`, `checkpoints` | the comparison of one partition; how far it has come |
+//! | `plan` | the state of each target topic, and the creation of copies |
+//! | `configs`, `group_configs` | the topic and group configs to copy |
+//! | `migration` | the state that all subcommands share |
+//! | `tracker` | per-partition progress |
+//! | `copier` | the copy workers |
+//! | `batches`, `compare` | conversion and comparison of record batches |
+//! | `verification`, `checkpoints` | the verification of one partition, and its stored progress |
 //! | `mismatch` | the mark of a copy that differs from its source |
 //! | `groups` | committed offsets |
 //! | `access` | ACLs, quotas and users |
-//! | `follow`, `finish`, `status`, `verify` | the steps that people take |
-//! | `cutover` | the outcome that errors of `finish` state |
+//! | `follow`, `finish`, `status`, `verify` | `migrate` itself and its subcommands |
+//! | `cutover` | the cutover state that errors of `finish` report |
 //! | `source_changes` | changes to the source topics that fail `finish` |
 //! | `skipped` | uncopied records in skipped topics |
-//! | `pace` | the time left |
+//! | `eta` | the estimate of the remaining time |
 
 mod access;
 mod batches;
@@ -56,7 +59,7 @@ use self::cutover::Cutover;
 use self::migration::Migration;
 use super::{CtlError, GlobalArgs};
 
-/// The most names that a message lists.
+/// The maximum number of names listed in a message.
 const NAMES_MAX: usize = 5;
 
 const EXAMPLES: &str = "\
@@ -83,7 +86,7 @@ pub struct MigrateArgs {
     workers: u16,
 }
 
-/// Options of `migrate` without a step.
+/// Options of `migrate` without a subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct RunArgs {
     /// Show what would be copied without changing anything
@@ -99,10 +102,11 @@ pub struct RunArgs {
     prepare: PrepareArgs,
 }
 
-/// How copies are made.
+/// Options for creating the target topics.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PrepareArgs {
-    /// Replication factor of the target topics [default: as in the source cluster, limited to the number of brokers]
+    /// Replication factor of the target topics [default: as in the source cluster, limited to the number of
+    /// brokers]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Also copy into topics that already exist in the target cluster, if they are empty
@@ -120,7 +124,6 @@ enum Step {
     Finish(finish::FinishArgs),
 }
 
-/// Runs `migrate`.
 pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let open = || Migration::open(&args.sides, &args.selection, global, args.workers.into());
     match &args.step {
@@ -137,7 +140,7 @@ pub fn run(args: &MigrateArgs, global: &GlobalArgs, out: &mut dyn Write) -> Resu
     }
 }
 
-/// Fails with these problems, if there are any; `count` says how many there are, and not all of them need be told.
+/// Fails unless `count`, the total number of problems, is zero. `problems` may list only some of them.
 fn failed(problems: &[String], count: u64) -> Result<(), CtlError> {
     match count {
         0 => Ok(()),

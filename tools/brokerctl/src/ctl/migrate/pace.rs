@@ -1,21 +1,22 @@
-//! How long it will take until the copies have what their originals have. Records that come in meanwhile count, too: what matters is how quickly the rest becomes less.
+//! Estimates the time until the copies catch up. It uses the rate at which the backlog shrinks, which
+//! accounts for newly produced records.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// What is looked back at.
+/// The sliding window over which the rate is measured.
 const WINDOW: Duration = Duration::from_secs(30);
-/// Less says nothing.
+/// Samples that span less than this give no estimate.
 const SHORTEST: Duration = Duration::from_secs(2);
 
-/// The rest as it was seen from time to time.
+/// Recent samples of the backlog.
 #[derive(Debug, Default)]
 pub struct Pace {
     seen: VecDeque<(Instant, f64)>,
 }
 
 impl Pace {
-    /// So much is left now, in bytes.
+    /// Records the current backlog.
     pub fn note(&mut self, now: Instant, left: f64) {
         self.seen.push_back((now, left));
         while self.seen.front().is_some_and(|(at, _)| now - *at > WINDOW) {
@@ -23,7 +24,7 @@ impl Pace {
         }
     }
 
-    /// When nothing will be left, if it goes on like this. `None` if that is not known yet, or never.
+    /// Returns `None` if there are too few samples or the backlog is not shrinking.
     pub fn time_left(&self) -> Option<Duration> {
         let ((first, before), (last, now)) = (self.seen.front()?, self.seen.back()?);
         let took = *last - *first;
@@ -59,7 +60,7 @@ mod tests {
         assert_eq!(pace.time_left(), Some(Duration::from_secs(40)));
         pace.note(begin + Duration::from_secs(50), 79.0);
         pace.note(begin + Duration::from_secs(60), 99.0);
-        assert_eq!(pace.time_left(), None, "more comes than is copied");
+        assert_eq!(pace.time_left(), None, "the backlog is growing");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Which topics there are, what has become of each in the new cluster, and how a copy is made.
+//! The migration plan: the state of each selected topic in the target cluster, and the creation and
+//! configuration of copies.
 
 use std::collections::BTreeMap;
 
@@ -16,43 +17,41 @@ use crate::client::{
 };
 use crate::ctl::CtlError;
 
-/// The config that marks a copy, and names its original.
+/// The config that marks a topic as a copy and identifies its source topic.
 pub const MIGRATION_SOURCE: &str = coord::config::MIGRATION_SOURCE;
 
-/// What there is of a topic in the new cluster.
+/// The state of a topic in the target cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TopicState {
-    /// Nothing.
     Missing,
-    /// A topic without records, which may become a copy: it was made for that, or has been one.
+    /// An unmarked topic without records, which may become a copy. It was created in advance or is a former
+    /// copy.
     Empty,
-    /// The copy, which follows its original.
+    /// A copy of the source topic.
     Copy,
-    /// A copy that was found to differ from its original.
+    /// A copy that was found to differ from the source topic.
     Diverged(Mismatch),
-    /// A topic that takes records from producers: it was a copy, or has nothing to do with it.
+    /// An unmarked topic with records, which accepts producers. It has been switched or is unrelated.
     Own,
-    /// A copy of something else.
+    /// A copy of another topic, with that topic's source id.
     Other(String),
 }
 
 impl TopicState {
-    /// Whether the target topic is a copy of this source topic, sound or not.
+    /// Whether the target topic is a copy of this source topic, diverged or not.
     pub fn is_copy_of_source(&self) -> bool {
         matches!(self, TopicState::Copy | TopicState::Diverged(_))
     }
 }
 
-/// A topic of the old cluster.
+/// A selected source topic and its state in the target cluster.
 #[derive(Debug, Clone)]
 pub struct Planned {
-    /// As the old cluster has it.
     pub old: Topic,
-    /// How its copy names it.
+    /// The value of `migration.source` that identifies the source topic.
     pub source: String,
-    /// What there is in the new cluster.
     pub state: TopicState,
-    /// How many partitions that has.
+    /// The partition count of the target topic, or 0 if it is missing.
     pub new_partitions: usize,
 }
 
@@ -92,7 +91,7 @@ pub fn is_compacted(old: &mut Client, topic: &str) -> Result<bool, ClientError> 
     Ok(policy.and_then(|config| config.value).is_some_and(|value| value.contains("compact")))
 }
 
-/// Fails unless all brokers of the new cluster take copies.
+/// Fails unless all brokers of the target cluster support migration.
 pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
     match new.broker_without_copy_support()? {
         None => Ok(()),
@@ -102,7 +101,7 @@ pub fn check_takes_copies(new: &mut Client) -> Result<(), CtlError> {
     }
 }
 
-/// Looks at the selected topics in both clusters.
+/// Describes the selected topics in both clusters.
 pub fn plan(
     old: &mut Client,
     new: &mut Client,
@@ -139,7 +138,8 @@ pub fn plan(
     Ok(planned)
 }
 
-/// The selected target topics that are copies from `old_cluster`, and whose source topics are not in `sources`.
+/// The selected target topics that are copies from the source cluster, and whose source topics are not in
+/// `sources`.
 fn copies_without_source(
     new: &mut Client,
     selection: &SelectionArgs,
@@ -159,7 +159,7 @@ fn copies_without_source(
             Ok(_) => {}
             // A topic whose configs the principal may not read is not a copy that it has made.
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {}
-            // It was deleted after the listing.
+            // The topic was deleted after the listing.
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
             Err(error) => return Err(error),
         }
@@ -186,7 +186,7 @@ fn state_of(
     Ok(if ends.values().all(|end| *end == 0) { TopicState::Empty } else { TopicState::Own })
 }
 
-/// The configs that the copy of a topic has to be given, whether it exists or not. Changes nothing.
+/// Returns the configs to set on a topic's copy, whether or not it exists yet. Changes nothing.
 pub fn configs_to_carry(
     old: &mut Client,
     new: &mut Client,
@@ -222,7 +222,8 @@ pub fn configs_to_carry(
     Ok(carried)
 }
 
-/// Creates the copy of a topic, or makes an empty topic a copy, or updates a copy: in each case with the original's configs. Returns remarks.
+/// Creates a copy, turns an empty topic into a copy, or updates a copy, in each case with the source topic's
+/// configs. Returns notes for the operator.
 pub fn configure(
     old: &mut Client,
     new: &mut Client,
@@ -260,7 +261,8 @@ fn resource(planned: &Planned) -> ConfigResource {
     ConfigResource { kind: ResourceKind::Topic, name: planned.old.name.clone() }
 }
 
-/// Gives the copy these configs and its mark, creating it if it is missing. Returns all configs of a topic that is created.
+/// Sets these configs and the mark on the copy, creating it if it is missing. Returns all configs of a newly
+/// created topic.
 fn write_configs(
     new: &mut Client,
     planned: &Planned,
@@ -286,7 +288,7 @@ fn write_configs(
     Ok(BTreeMap::new())
 }
 
-/// Creates a topic; the configs that it has, or would have.
+/// Creates a topic and returns its effective configs.
 fn create_topic(
     client: &mut Client,
     name: &str,
@@ -323,7 +325,7 @@ mod tests {
         selection: SelectionArgs,
     }
 
-    /// The planned topics of the source cluster `old`, or the exit code.
+    /// The states of the planned topics, or the exit code. The source cluster's id is "old".
     fn states(source: &FakeBroker, target: &FakeBroker, args: &[&str]) -> Result<Vec<TopicState>, u8> {
         let client = |broker: &FakeBroker| Client::new(vec![broker.address.clone()], Duration::from_secs(30));
         let line = Line::parse_from(["migrate"].iter().chain(args));

@@ -1,14 +1,14 @@
-//! Which topics and groups are moved.
+//! The selection of topics and groups to migrate.
 
 use clap::Args;
 
 use crate::client::{GroupListing, Topic};
 use crate::ctl::pattern::Pattern;
 
-/// Brokers' and their managers' own topics begin so.
+/// The name prefix of topics that are internal to brokers and management tools.
 const OWN_PREFIX: &str = "__";
 
-/// Which topics and groups.
+/// Options that select topics and groups.
 #[derive(Debug, Clone, Args)]
 pub struct SelectionArgs {
     /// Topics to migrate: a name, a pattern with * and ?, or a /regular expression/ (repeatable)
@@ -27,22 +27,23 @@ pub struct SelectionArgs {
     /// Do not copy ACLs and quotas, or require them in the target cluster
     #[arg(long, global = true, help_heading = "Selection")]
     pub no_access: bool,
-    /// Copy all ACLs and quotas even with --topic [default with --topic: only the ACLs of those topics, as literal ACLs]
+    /// Copy all ACLs and quotas even with --topic [default with --topic: only the ACLs of those topics, as
+    /// literal ACLs]
     #[arg(long, global = true, conflicts_with = "no_access", help_heading = "Selection")]
     all_access: bool,
 }
 
 impl SelectionArgs {
-    /// Whether all ACLs and quotas are to be copied.
+    /// Whether all ACLs and quotas are copied.
     pub fn has_all_access(&self) -> bool {
         self.all_access || self.topics.is_empty()
     }
 
-    /// Whether a topic is to be moved.
     pub fn has_topic(&self, topic: &Topic) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&topic.name));
         let is_named = match topic.name.starts_with(OWN_PREFIX) {
-            // Some belong to tools, and mean nothing elsewhere.
+            // Such topics may belong to tools and be meaningless in another cluster, so they must be selected
+            // explicitly.
             true => {
                 let named = self.topics.iter().filter(|pattern| pattern.begins_with(OWN_PREFIX));
                 named.clone().any(|pattern| pattern.matches(&topic.name))
@@ -52,12 +53,12 @@ impl SelectionArgs {
         !topic.is_internal && is_named && !matches(&self.excluded_topics)
     }
 
-    /// The names that were asked for one by one.
+    /// The topics that were selected by literal name rather than by pattern.
     pub fn topic_names(&self) -> impl Iterator<Item = &str> {
         self.topics.iter().filter_map(Pattern::name)
     }
 
-    /// Whether a group is to be moved. Members of share groups have no offsets of their own.
+    /// Share groups are never migrated, because they have no committed offsets.
     pub fn has_group(&self, group: &GroupListing) -> bool {
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&group.id));
         let is_named = self.groups.is_empty() || matches(&self.groups);

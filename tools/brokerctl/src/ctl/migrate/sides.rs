@@ -1,4 +1,4 @@
-//! The two clusters: how they are reached.
+//! Connection settings of the source and target clusters.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use client_security::{Settings, parse_bootstrap};
 use crate::client::{Client, Connector};
 use crate::ctl::{CtlError, GlobalArgs};
 
-/// From where, and to where.
+/// Options that identify the source and target clusters.
 #[derive(Debug, Clone, Args)]
 pub struct SideArgs {
     /// Source cluster: comma-separated host:port pairs, or a client.properties file with bootstrap.servers
@@ -26,7 +26,7 @@ pub struct SideArgs {
     to_config: Option<PathBuf>,
 }
 
-/// One of the two.
+/// The connection settings of one cluster.
 #[derive(Debug, Clone)]
 pub struct Side {
     bootstrap: Vec<String>,
@@ -35,19 +35,19 @@ pub struct Side {
 }
 
 impl Side {
-    /// A client of its own.
+    /// Creates a client with its own connections.
     pub fn client(&self) -> Client {
         Client::new(self.bootstrap.clone(), self.timeout).connecting_by(self.connector.clone())
     }
 
-    /// The brokers that it starts from.
+    /// The comma-separated bootstrap servers.
     pub fn address(&self) -> String {
         self.bootstrap.join(",")
     }
 
     fn of(brokers: Option<&str>, config: Option<&Path>, timeout: Duration) -> Result<Option<Side>, CtlError> {
         let (brokers, config) = match brokers {
-            // An address is no file that exists.
+            // An argument that names an existing file is a properties file, not an address.
             Some(file) if Path::new(file).is_file() => (None, Some(Path::new(file))),
             brokers => (brokers, config),
         };
@@ -68,7 +68,7 @@ impl Side {
 }
 
 impl SideArgs {
-    /// The old cluster and the new one.
+    /// Returns the source and target endpoints.
     pub fn sides(&self, global: &GlobalArgs) -> Result<(Side, Side), CtlError> {
         let timeout = Duration::from_secs(global.timeout);
         let old = Side::of(self.from.as_deref(), self.from_config.as_deref(), timeout)?;

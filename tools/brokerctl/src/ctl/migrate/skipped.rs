@@ -7,7 +7,8 @@ use crate::ctl::CtlError;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that unknown.
+/// Fails if one of the source topics `names` has uncopied records, or if an offline partition makes that
+/// unknown.
 pub fn check(old: &mut Client, new: &mut Client, names: &[&str]) -> Result<(), CtlError> {
     let mut uncopied = Vec::new();
     for name in names {
@@ -48,7 +49,7 @@ fn has_records_beyond(
     has_offsets_beyond(&starts, &ends, &reached)
 }
 
-/// Whether a partition has offsets in `starts..ends` that are not below `reached`.
+/// Whether a partition has offsets in `starts..ends` that are not below `target_ends`.
 fn has_offsets_beyond(starts: &Offsets, ends: &Offsets, reached: &Offsets) -> Result<bool, CtlError> {
     let is_incomplete =
         |partition: &&TopicPartition| starts.contains_key(partition) != ends.contains_key(partition);

@@ -1,4 +1,5 @@
-//! Detects changes to the source topics since `migrate finish` made its plan. Any of them makes the cutover incomplete.
+//! Detects changes to the source topics since `migrate finish` made its plan. Any of them makes the cutover
+//! incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Finds the source topics. A listing omits those that the principal may not describe; only a request by name tells them from
-//! deleted ones.
+//! Finds the source topics. A listing omits those that the principal may not describe; only a request by name
+//! distinguishes them from deleted ones.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ pub fn list(old: &mut Client) -> Result<BTreeMap<String, Topic>, ClientError> {
     Ok(old.topics()?.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
 }
 
-/// Requests each of `names` that `topics` lacks, and adds it. Returns the names that do not exist; a denied topic is an error.
+/// Requests each of `names` that `topics` lacks, and adds it. Returns the names that do not exist; a denied
+/// topic is an error.
 pub fn add_unlisted<'a>(
     old: &mut Client,
     topics: &mut BTreeMap<String, Topic>,

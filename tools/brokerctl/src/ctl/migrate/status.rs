@@ -1,4 +1,4 @@
-//! `brokerctl migrate status`: how the topics and groups are in both clusters.
+//! `brokerctl migrate status`: the state of the topics and groups in both clusters.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -12,7 +12,7 @@ use crate::client::{OffsetSpec, TopicPartition};
 use crate::ctl::CtlError;
 use crate::ctl::table::{cell, write_table};
 
-/// Shows the selected topics, and the groups that have committed offsets of those that are being copied.
+/// Shows the selected topics, and the groups that have committed offsets for the topics being copied.
 pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let planned = migration.plan()?;
     show(migration, &planned, is_json, out)?;
@@ -87,7 +87,8 @@ fn state_names(state: &TopicState) -> (&'static str, &'static str) {
     }
 }
 
-/// Offsets that the copy lacks; `None` if it is not a copy, or if a partition is offline.
+/// The number of offsets left to copy; `None` if the target topic is not a copy, or if a partition is
+/// offline.
 fn behind(migration: &mut Migration<'_>, topic: &Planned) -> Result<Option<i64>, CtlError> {
     if topic.state != TopicState::Copy {
         return Ok(None);

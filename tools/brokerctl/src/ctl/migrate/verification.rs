@@ -1,7 +1,9 @@
-//! Verifies one partition's copy, one fetch at a time, and notices when the source rewrites what was verified.
+//! Verifies one partition's copy, one fetch at a time, and notices when the source rewrites what was
+//! verified.
 //!
-//! After it has read the next records, each step reads the source batch at the last [`Checkpoint`] again. If its leader epoch or CRC has
-//! changed, the source was truncated or compacted, and verification restarts at the log start offset. Only different records are a mismatch.
+//! After it has read the next records, each step reads the source batch at the last [`Checkpoint`] again. If
+//! its leader epoch or CRC has changed, the source was truncated or compacted, and verification restarts at
+//! the log start offset. Only different records are a mismatch.
 
 use std::ops::Range;
 
@@ -18,24 +20,22 @@ const FETCH: FetchLimits =
     FetchLimits { partition_max_bytes: 16 << 20, max_bytes: 16 << 20, max_wait_ms: 500 };
 /// A broker returns the first batch whatever the limit (KIP-74).
 const FIRST_BATCH: FetchLimits = FetchLimits { partition_max_bytes: 1, ..FETCH };
-/// After this many empty responses in a row, compaction is taken to have removed the records.
+/// After this many consecutive empty responses, compaction is assumed to have removed the records.
 pub const EMPTY_RESPONSES_MAX: u32 = 5;
 
 /// A client of one cluster, with its partition leaders.
 pub struct Cluster {
-    /// The client.
     pub client: Client,
-    /// The leaders of the topics that it reads or writes.
+    /// The leaders of the topics that the client reads or writes.
     pub leaders: LeaderCache,
 }
 
 impl Cluster {
-    /// A cluster whose leaders are not known yet.
     pub fn new(client: Client) -> Cluster {
         Cluster { client, leaders: LeaderCache::default() }
     }
 
-    /// `None` if the fetch has to be repeated, because of a partition error or a quota.
+    /// Returns `None` if the fetch must be retried because of a partition error or throttling.
     pub fn fetch(
         &mut self,
         partition: &TopicPartition,
@@ -61,11 +61,10 @@ impl Cluster {
     }
 }
 
-/// What a step verifies.
+/// The partition and offset range of a verification step.
 pub struct Scope<'a> {
-    /// The partition.
     pub partition: &'a TopicPartition,
-    /// From the source's log start offset to the end of what is to be verified.
+    /// From the source's log start offset to the end of the range to verify.
     pub offsets: Range<i64>,
     /// Whether the source may have removed records since they were copied.
     pub is_compacted: bool,
@@ -76,17 +75,15 @@ pub struct Scope<'a> {
 pub struct Findings {
     /// The number of identical records.
     pub same: u64,
-    /// The offsets of the others, ascending, and how they differ.
+    /// The offsets of the differing records in ascending order, each with a description.
     pub different: Vec<(i64, &'static str)>,
 }
 
-/// Why a step has verified nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// A request failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The step can be repeated.
+    /// The step can be retried.
     #[error("cannot verify offset {offset} yet: the {cluster} cluster returns no records there")]
     Unavailable {
         /// The fetch offset.
@@ -119,12 +116,12 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// Nothing is compared yet. `checkpoint` is that of an earlier run.
+    /// Creates the initial state, with the `checkpoint` of an earlier run if there is one.
     pub fn new(checkpoint: Option<Checkpoint>) -> Verification {
         Verification { checkpoint, ..Verification::default() }
     }
 
-    /// The end of what is known to have been verified.
+    /// The offset below which all records are known to have been verified.
     pub fn checkpoint_end(&self) -> i64 {
         self.checkpoint.map_or(0, |checkpoint| checkpoint.end)
     }

@@ -1,4 +1,5 @@
-//! `brokerctl migrate verify`: compares every copied record, and lists all partitions that differ, with the commands that resolve it.
+//! `brokerctl migrate verify`: compares every copied record, and lists all partitions that differ, with the
+//! commands that resolve it.
 
 use std::io::Write;
 use std::thread::sleep;
@@ -73,7 +74,7 @@ pub fn run(migration: &mut Migration<'_>, is_json: bool, out: &mut dyn Write) ->
     if problems.is_empty() { Ok(()) } else { Err(CtlError::Data(problems.join("; "))) }
 }
 
-/// Compares a whole partition, and adds the identical records to `same`.
+/// Compares a whole partition, and adds the number of matching records to `identical`.
 fn compare(
     old: &mut Cluster,
     new: &mut Cluster,

@@ -22,7 +22,6 @@ pub struct ElectArgs {
     unclean: bool,
 }
 
-/// Runs `partition elect`.
 pub fn run(client: &mut Client, args: &ElectArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let meant = chosen(client, &args.topics)?.concat();
     let partitions = (!args.topics.is_empty()).then_some(meant.as_slice());

@@ -2,7 +2,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `moves` | replicas on their way: begun, waited for, with progress |
+//! | `moves` | starts reassignments, waits for them and shows their progress |
 //! | `throttle` | throttles in `partition list`; `partition unthrottle` |
 //! | `elect` | `partition elect` |
 
@@ -36,7 +36,6 @@ Examples:
   brokerctl partition move orders --to 2,3,4 --throttle 50000000
   brokerctl partition move orders payments:0,1 --to 4,5 --no-wait";
 
-/// What to do with partitions.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// Reassign partitions to other brokers and wait for completion
@@ -94,7 +93,7 @@ pub fn run(command: &PartitionCommand, global: &GlobalArgs, out: &mut dyn Write)
     }
 }
 
-/// The partitions that are meant, topic by topic.
+/// Returns the selected partitions, grouped by selector.
 fn chosen(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<Vec<TopicPartition>>, CtlError> {
     let mut partitions = Vec::new();
     for choice in choices {
@@ -104,7 +103,8 @@ fn chosen(client: &mut Client, choices: &[TopicChoice]) -> Result<Vec<Vec<TopicP
     Ok(partitions)
 }
 
-/// Each partition of a topic begins with the next of the brokers.
+/// Assigns `brokers` to every partition, rotating the list by one for each partition of a topic to spread
+/// leadership.
 fn targets(chosen: Vec<Vec<TopicPartition>>, brokers: &[i32]) -> Moves {
     let mut moves = Moves::new();
     for partitions in chosen {

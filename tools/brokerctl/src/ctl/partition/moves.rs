@@ -1,4 +1,4 @@
-//! Replicas on their way: moves are begun a few at a time, waited for, and shown.
+//! Runs partition reassignments with limited concurrency, waits for them, and shows their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -13,15 +13,15 @@ use crate::ctl::CtlError;
 use crate::ctl::progress::Progress;
 use crate::ctl::table::list_text;
 
-/// Between two looks at what is under way.
+/// The interval between checks for completed reassignments.
 const POLL: Duration = Duration::from_millis(500);
-/// Between two looks at how large the new replicas have become.
+/// The interval between queries of the new replicas' sizes.
 const SIZE_POLL: Duration = Duration::from_secs(2);
 
-/// Where partitions are to be: brokers by partition, the preferred leader first.
+/// The target replicas by partition, with the preferred leader first.
 pub type Moves = ReplicaAssignments;
 
-/// How moves are carried out.
+/// Options of the commands that reassign partitions.
 #[derive(Debug, Clone, Args)]
 pub struct MoveOptions {
     /// Start the reassignments and exit; 'brokerctl partition list' shows those in progress
@@ -36,13 +36,14 @@ pub struct MoveOptions {
 }
 
 impl MoveOptions {
-    /// Whether the command ends before the moves do.
+    /// Whether the command exits without waiting for the reassignments.
     pub fn is_hurried(&self) -> bool {
         self.no_wait
     }
 }
 
-/// Carries out moves and says for each partition when it has arrived. What is under way when the command is interrupted goes on by itself.
+/// Runs the reassignments under the optional throttle, and reports each completion. If the command is
+/// interrupted, those in progress continue in the cluster.
 pub fn carry_out(
     client: &mut Client,
     moves: Moves,
@@ -114,10 +115,10 @@ fn tell(moves: &Moves, verb: &str, json: bool, out: &mut dyn Write) -> std::io::
     Ok(())
 }
 
-/// How much of what is to be copied has been.
+/// Tracks the bytes copied, for the progress line.
 struct Share {
     progress: Progress,
-    /// Bytes of each new replica when it will be complete; without those that are.
+    /// The expected final size of each new replica that is still incomplete.
     missing: BTreeMap<(TopicPartition, i32), u64>,
     all: u64,
     copied: u64,
@@ -131,7 +132,7 @@ impl Share {
         Ok(Share { progress, all: missing.values().sum(), missing, copied: 0, next: Instant::now() })
     }
 
-    /// Draws the line, with the partitions that have come to where they were to go.
+    /// Accounts for the `completed` reassignments and redraws the progress line.
     fn draw(&mut self, client: &mut Client, arrived: &Moves, under_way: &Moves) {
         self.progress.add(arrived.len() as u64, 0);
         self.missing.retain(|(partition, _), _| !arrived.contains_key(partition));
@@ -154,7 +155,7 @@ impl Share {
     }
 }
 
-/// The replicas that moves add, each with the size that its partition's leader has.
+/// The replicas that `moves` adds, each with the size of the leader's replica.
 fn new_replicas(
     client: &mut Client,
     moves: &Moves,
@@ -179,7 +180,7 @@ fn new_replicas(
     Ok(bytes)
 }
 
-/// Sizes of a broker's replicas; none if it does not tell.
+/// The sizes of a broker's replicas; empty if the request fails.
 fn sizes(client: &mut Client, broker: i32) -> BTreeMap<TopicPartition, u64> {
     let dirs = client.log_dirs(broker, None).unwrap_or_default();
     dirs.into_iter().flat_map(|dir| dir.replicas).map(|replica| (replica.partition, replica.bytes)).collect()

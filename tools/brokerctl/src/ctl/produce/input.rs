@@ -1,26 +1,23 @@
-//! What `produce` reads: lines or JSON objects, and the records that they stand for.
+//! Parses the input lines of `produce` into records.
 
 use super::{ProduceArgs, json};
 
 /// A header's name and value.
 pub type Header = (Vec<u8>, Option<Vec<u8>>);
 
-/// A record as the input describes it.
+/// A record parsed from the input. A key or value of `None` is null.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Input {
-    /// Its key; `None`: null.
     pub key: Option<Vec<u8>>,
-    /// Its value; `None`: null.
     pub value: Option<Vec<u8>>,
-    /// Names and values of its headers.
     pub headers: Vec<Header>,
-    /// Its partition, if the input says so.
+    /// The partition, if the input specifies one.
     pub partition: Option<i32>,
-    /// Its time in ms since 1970, if the input says so.
+    /// Milliseconds since the Unix epoch, if the input specifies a timestamp.
     pub timestamp: Option<i64>,
 }
 
-/// Reads one piece of input between two delimiters; the error says what is wrong with it.
+/// Parses one input line, and prepends the headers of `--header`.
 pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     let mut input = if args.json_input { json::parse(args, text)? } else { line_input(args, text)? };
     let common =
@@ -29,7 +26,8 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     Ok(input)
 }
 
-/// Whether a piece of input is a blank line where each record has more than that: an object, or a separator. Elsewhere it is an empty record.
+/// Whether `text` is a blank line to skip, because the format requires JSON or a separator. Otherwise a blank
+/// line is a record.
 pub fn is_nothing(args: &ProduceArgs, text: &[u8]) -> bool {
     let separators = [&args.key_separator, &args.header_separator];
     let mut separators = separators.into_iter().flatten().peekable();
@@ -49,7 +47,7 @@ fn line_input(args: &ProduceArgs, line: &[u8]) -> Result<Input, String> {
     };
     let (key, value) = match &args.key_separator {
         Some(separator) => {
-            // A whole line as a value, without the key that it was to have, would be found by nobody.
+            // Fail rather than silently produce the whole line as a value without its key.
             let (key, value) = split(line, separator)
                 .ok_or_else(|| format!("missing key separator '{}'", String::from_utf8_lossy(separator)))?;
             (Some(key), value)
@@ -75,7 +73,7 @@ fn split<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((&line[..at], &line[at + separator.len()..]))
 }
 
-/// `name=value,name=value`; nothing for an empty text.
+/// Parses `name=value,name=value`. Empty input yields no headers.
 fn parse_headers(text: &[u8]) -> Result<Vec<Header>, String> {
     let header = |text: &[u8]| match split(text, b"=") {
         Some((name, value)) => Ok((name.to_vec(), Some(value.to_vec()))),
@@ -187,7 +185,7 @@ mod tests {
 
     #[test]
     fn only_a_value_that_is_null_makes_a_deletion() {
-        assert_eq!(read("--json-input", r#"{"key":"k","value":null}"#).expect("a deletion").value, None);
+        assert_eq!(read("--json-input", r#"{"key":"k","value":null}"#).expect("a tombstone").value, None);
         for (text, reason) in [
             (r#"{"key":"k"}"#, "missing field 'value'"),
             (r#"{"key":"k","Value":"v"}"#, "found 'Value' instead"),
@@ -200,7 +198,7 @@ mod tests {
         }
         assert!(
             read("--json-input", r#"{"id":1,"value":"v","Topic":"x"}"#).is_ok(),
-            "other fields are nobody's"
+            "unknown fields are ignored"
         );
     }
 }

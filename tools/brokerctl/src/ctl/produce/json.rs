@@ -1,4 +1,4 @@
-//! JSON objects as records: those of `consume --json`, and those of `kcat -J`.
+//! Parses records from the JSON output of `consume --json` and `kcat -J`.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,14 @@ type Object<'a> = BTreeMap<String, RawJson<'a>>;
 const FIELDS: [&str; 8] = ["topic", "partition", "offset", "timestamp", "key", "value", "headers", JSON_NULL];
 /// Lists the fields whose `null` is the JSON text `null`, not a missing key or value.
 const JSON_NULL: &str = "json_null";
-/// What kcat calls the value, and its other fields.
+/// kcat's name for the value field.
 const PAYLOAD: &str = "payload";
 const KCAT_FIELDS: [&str; 4] = ["tstype", "ts", "broker", PAYLOAD];
-/// In shorter names a single other letter makes another word.
+/// Shorter names are not checked for typos, because a single edit often yields a different word.
 const SHORTEST_MISSPELT: usize = 5;
 
-/// Reads an object. All fields but the value may be left out; unknown ones are passed over, unless they look like a known one that is missing.
+/// Parses one object. Only the value is required. An unknown field is ignored, unless it looks like a
+/// misspelling of a missing one.
 pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     let object: Object<'_> = match RawJson::parse(text).map(RawJson::members) {
         Ok(Some(members)) => members.into_iter().collect(),
@@ -57,7 +58,7 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     let partition = partition.map(|partition| {
         i32::try_from(partition).map_err(|_| format!("partition {partition} is out of range"))
     });
-    // kcat says "unknown" where there is no time.
+    // kcat sets `tstype` to "unknown" if the record has no timestamp.
     let has_kcat_time =
         matches!(field("tstype").and_then(RawJson::get::<String>).as_deref(), Some("create" | "logappend"));
     let timestamp = if has_kcat_time && !object.contains_key("timestamp") { "ts" } else { "timestamp" };
@@ -70,7 +71,7 @@ pub fn parse(args: &ProduceArgs, text: &[u8]) -> Result<Input, String> {
     })
 }
 
-/// The field that has the value. One that is only left out would make the record a deletion.
+/// Returns the name of the value field. It is required, so that an omission cannot create a tombstone.
 fn value_name(object: &Object<'_>) -> Result<&'static str, String> {
     if object.contains_key("value") {
         return Ok("value");
@@ -98,7 +99,8 @@ fn misspelt<'o>(object: &'o Object<'_>, name: &str) -> Option<&'o str> {
     unknown.into_iter().find(looks_alike).map(String::as_str)
 }
 
-/// `[["name", "value"], …]`, `{"name": "value", …}`, or kcat's `["name", "value", …]` and `{"name": ["value", …], …}`.
+/// `[["name", "value"], …]`, `{"name": "value", …}`, or kcat's `["name", "value", …]` and
+/// `{"name": ["value", …], …}`.
 fn headers(headers: Option<RawJson<'_>>) -> Result<Vec<Header>, String> {
     let Some(headers) = headers else { return Ok(Vec::new()) };
     let header = |name: Vec<u8>, value: RawJson<'_>| match Encoding::String.read_json(value) {

@@ -1,13 +1,13 @@
-//! `brokerctl produce`: lines, or JSON objects, as records.
+//! `brokerctl produce`: produces lines or JSON objects as records.
 //!
-//! Lines that are there are gathered into batches; when the input pauses, what has been gathered is written at once, so that typing
-//! at a terminal works as well as a file of gigabytes.
+//! Buffered input is accumulated into batches, which are flushed whenever the input buffer is drained. This
+//! serves interactive use as well as large files.
 //!
 //! | file | owns |
 //! |---|---|
-//! | this | options, the topic, and from the input to the writer |
-//! | `pieces` | the input, piece by piece |
-//! | `input`, `json` | what a piece of input means: a line, a JSON object |
+//! | this | options, topic lookup, and the input loop |
+//! | `lines` | splits the input at the delimiter |
+//! | `input`, `json` | parses a text line or a JSON object into a record |
 //! | `writer` | batches, sequences, retries |
 
 mod input;
@@ -37,7 +37,7 @@ use super::topic::parse_entry;
 use super::{CtlError, GlobalArgs};
 use crate::client::{Client, ClientError, Topic};
 
-/// How much is read from a file or pipe at once.
+/// The size of the input buffer.
 const INPUT_BYTES: usize = 256 << 10;
 
 const EXAMPLES: &str = "\
@@ -78,7 +78,8 @@ pub struct ProduceArgs {
     /// Parse the text before this separator in each line as headers (name=value,name=value)
     #[arg(long, value_name = "SEPARATOR", value_parser = separator)]
     header_separator: Option<std::vec::Vec<u8>>,
-    /// Parse each line as a JSON object with value, key, headers, partition and timestamp, as printed by 'consume --json' or 'kcat -J'
+    /// Parse each line as a JSON object with value, key, headers, partition and timestamp, as printed by
+    /// 'consume --json' or 'kcat -J'
     #[arg(long, conflicts_with_all = ["key_separator", "key", "header_separator", "null", "null_empty"])]
     json_input: bool,
     /// Encoding of keys
@@ -107,7 +108,8 @@ pub struct ProduceArgs {
     /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, short = 'z', default_value_t = Compression::None)]
     compression: Compression,
-    /// Require idempotence, so that retries cannot duplicate records [default: enabled with --acks all if the broker allows it]
+    /// Require idempotence, so that retries cannot duplicate records [default: enabled with --acks all if the
+    /// broker allows it]
     #[arg(long)]
     idempotent: bool,
 }
@@ -144,15 +146,15 @@ pub fn run(
     let encoder = Encoder::new(&mut client, &args.topic, &args.schemas, has_schema)?;
     let (topic, is_new) = topic(&mut client, args)?;
     let mut writer = Writer::new(args, client, topic)?;
-    // Whoever types sees what they type.
+    // A progress line would interfere with interactive input.
     let progress = Progress::new(args.file.is_some() || !std::io::stdin().is_terminal());
     let mut pieces = Pieces::new(args, input);
     let is_typed = global.is_conversation && args.file.is_none() && !global.json;
     let outcome = read(args, &encoder, &mut writer, &mut pieces, size, progress, is_typed);
-    // What stands before a line that cannot be read is good.
+    // Records that precede an invalid line are still produced.
     let outcome = writer.flush().and(outcome);
     if is_typed {
-        // The last prompt has got no answer.
+        // End the line of the last prompt.
         eprintln!();
     }
     if let Some(left_out) = pieces.left_out().filter(|_| !args.json_input) {
@@ -170,11 +172,11 @@ pub fn run(
     .map_err(CtlError::stdout)
 }
 
-/// The topic, and whether the broker has made it for us. It may say first that there is none.
+/// Looks up the topic, auto-creating it unless `--no-create` is set. Also returns whether it was created.
 fn topic(client: &mut Client, args: &ProduceArgs) -> Result<(Topic, bool), ClientError> {
     let nearest = match client.topic(&args.topic, false) {
         Err(ClientError::NoSuchTopic { nearest, .. }) if !args.no_create => Some(nearest),
-        // Somebody else is making it.
+        // Another client is creating the topic.
         Err(error) if error.code() == Some(ErrorCode::LEADER_NOT_AVAILABLE) => None,
         outcome => return Ok((outcome?, false)),
     };
@@ -234,7 +236,7 @@ fn read(
     Ok(())
 }
 
-/// Where records have gone that somebody has typed.
+/// Formats the partition and offsets of a produced batch, for interactive use.
 fn place_text((partition, offset, count): (i32, Option<i64>, i32)) -> String {
     match (offset, count) {
         (Some(offset), 1) => format!("partition {partition}, offset {offset}"),

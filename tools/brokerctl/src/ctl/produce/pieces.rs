@@ -1,4 +1,5 @@
-//! The input, piece by piece, without what editors and other systems add to text.
+//! Splits the input at the delimiter. In text mode, strips a byte-order mark and the carriage returns of CRLF
+//! line ends.
 
 use std::io::BufRead;
 
@@ -8,11 +9,10 @@ use super::ProduceArgs;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
-/// Reads what stands between two delimiters.
 pub struct Pieces<'a> {
     input: &'a mut dyn BufRead,
     delimiter: u8,
-    /// Whether bytes that belong to the file and not to its lines go.
+    /// Whether a byte-order mark and trailing carriage returns are stripped.
     is_text: bool,
     piece: Vec<u8>,
     read: u64,
@@ -20,20 +20,18 @@ pub struct Pieces<'a> {
     carriage_returns: usize,
 }
 
-/// What stands between two delimiters.
+/// The input between two delimiters.
 pub struct Piece<'p> {
-    /// Its bytes.
     pub text: &'p [u8],
-    /// Which it is, counted from 1.
+    /// The line number, starting at 1.
     pub number: u64,
-    /// Bytes that were read for it.
+    /// The number of input bytes consumed, including the delimiter.
     pub size: u64,
-    /// Whether all is used up that the last read from the file or pipe has brought.
+    /// Whether this line used up the buffered input, so that the next read may block.
     pub is_last_for_now: bool,
 }
 
 impl<'a> Pieces<'a> {
-    /// Reads `input` as the options say.
     pub fn new(args: &ProduceArgs, input: &'a mut dyn BufRead) -> Pieces<'a> {
         Pieces {
             input,
@@ -46,7 +44,7 @@ impl<'a> Pieces<'a> {
         }
     }
 
-    /// The next piece, or `None` at the end.
+    /// Returns the next line, or `None` at the end of the input.
     pub fn read_next(&mut self) -> Result<Option<Piece<'_>>, CtlError> {
         let failed = |source| CtlError::Io { what: "cannot read the input".to_owned(), source };
         let buffered = self.input.fill_buf().map_err(failed)?.len();
@@ -58,7 +56,7 @@ impl<'a> Pieces<'a> {
         let ends_here = self.piece.last() == Some(&self.delimiter);
         if ends_here {
             self.piece.pop();
-            // Windows ends a line with two characters.
+            // A CRLF line end.
             if self.is_text && self.delimiter == b'\n' && self.piece.last() == Some(&b'\r') {
                 self.piece.pop();
                 self.carriage_returns += 1;
@@ -66,7 +64,7 @@ impl<'a> Pieces<'a> {
         }
         self.read += 1;
         let mut text = &self.piece[..];
-        // A single line that ends so is all lines of a file from a system that knows no line feed.
+        // A single unterminated line that ends in CR indicates a file with CR-only line ends.
         if self.is_text && self.delimiter == b'\n' && self.read == 1 && text.ends_with(b"\r") && !ends_here {
             return Err(CtlError::Data(
                 "the input's lines end with carriage returns alone; use -D '\\r' to split them, or --binary to produce a single record"
@@ -89,7 +87,7 @@ impl<'a> Pieces<'a> {
         Ok(Some(Piece { text, number: self.read, size: size as u64, is_last_for_now: size >= buffered }))
     }
 
-    /// What of the lines is in no record, for whoever wanted it there.
+    /// Returns a notice about the stripped bytes, if there were any.
     pub fn left_out(&self) -> Option<String> {
         let what = match (self.had_mark, self.carriage_returns) {
             (false, 0) => return None,

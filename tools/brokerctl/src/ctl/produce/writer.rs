@@ -1,4 +1,4 @@
-//! Records to batches, batches to leaders, again while an error passes.
+//! Accumulates records into batches and sends them to the partition leaders, retrying transient errors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,16 +12,14 @@ use crate::client::{Client, ClientError, ProduceBatch, Topic, select_partitions}
 use crate::ctl::CtlError;
 use crate::ctl::time::now_ms;
 
-/// `acks` of a producer that waits for all replicas in sync.
 const ALL_REPLICAS: i16 = -1;
 /// Id and epoch of a producer that is not idempotent.
 const NO_PRODUCER: (i64, i16) = (-1, -1);
-/// How long a producer id is waited for that nobody insists on.
+/// How long to wait for a producer id if idempotence is optional.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(3);
-/// Gathered bytes at which a partition's batch is written.
+/// The uncompressed size of a partition's batch that triggers a flush.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// Gathers records and writes them.
 pub struct Writer<'a> {
     args: &'a ProduceArgs,
     client: Client,
@@ -29,20 +27,19 @@ pub struct Writer<'a> {
     producer: (i64, i16),
     sequences: BTreeMap<i32, i32>,
     batches: BTreeMap<i32, Gathered>,
-    /// How often records without key have changed their partition.
+    /// Incremented by each flush, to rotate the partition of records without a key.
     turn: usize,
-    /// Where they go now, once one has come.
+    /// The partition of records without a key until the next flush, chosen on first use.
     keyless: Option<i32>,
     records: u64,
     bytes: u64,
-    /// What the last flush has written: partition, first offset if the broker has told it, and how many records.
+    /// The batches of the last flush: partition, base offset if the broker returned one, and record count.
     places: Vec<(i32, Option<i64>, i32)>,
 }
 
-/// A batch that is not written yet.
 struct Gathered {
     batch: BatchBuilder,
-    /// Bytes of its keys and values.
+    /// The total size of the keys and values.
     bytes: u64,
 }
 
@@ -71,22 +68,23 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// How many records have been written, and the bytes of their keys and values.
+    /// Returns the number of records produced, and the total size of their keys and values.
     pub fn written(&self) -> (u64, u64) {
         (self.records, self.bytes)
     }
 
-    /// Where the last flush has brought records: partition, first offset if the broker has told it, and how many.
+    /// Takes the batches of the last flush: partition, base offset if the broker returned one, and record
+    /// count.
     pub fn take_places(&mut self) -> Vec<(i32, Option<i64>, i32)> {
         std::mem::take(&mut self.places)
     }
 
-    /// Takes a record, and writes if enough has been gathered.
+    /// Adds a record, and flushes if its batch is full.
     pub fn add(&mut self, input: Input) -> Result<(), CtlError> {
         let (key, value) = (input.key.as_deref(), input.value.as_deref());
         let partition = self.partition_of(&input)?;
         let size = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
-        // A record that may be too large for the broker takes no others with it.
+        // Flush first, so that the rejection of an oversized record does not affect other records.
         let gathered = self.batches.get(&partition).map_or(0, |gathered| gathered.batch.uncompressed_size());
         if gathered > 0 && gathered + size > BATCH_BYTES {
             self.flush()?;
@@ -131,7 +129,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes what has been gathered, partition by partition.
+    /// Sends all pending batches, one partition at a time.
     pub fn flush(&mut self) -> Result<(), CtlError> {
         self.turn += 1;
         self.keyless = None;
@@ -142,7 +140,7 @@ impl<'a> Writer<'a> {
             let built = batch.build().map_err(|error| {
                 CtlError::Data(format!("partition {partition}: cannot build a record batch: {error}"))
             });
-            // After one failure the others are tried once, not waited for.
+            // After the first failure, the remaining batches are not retried.
             let retry_timeout = if failure.is_none() { self.client.timeout() } else { Duration::ZERO };
             let written = built.and_then(|records| {
                 let batch = ProduceBatch { partition, records, acks: self.args.acks };
@@ -162,7 +160,8 @@ impl<'a> Writer<'a> {
                         CtlError::Client(ClientError::Connect { .. } | ClientError::Connection { .. })
                     );
                     failure.get_or_insert(error);
-                    // What is refused for one partition may be taken for the next, but not by a broker that is not there.
+                    // Other partitions may still succeed after a rejection, but not after a connection
+                    // failure.
                     if is_gone {
                         break;
                     }
@@ -173,8 +172,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The producer id and epoch. Without `--idempotent` they are optional: old brokers have none, ACLs may deny them, and they
-/// require an active controller.
+/// The producer id and epoch. Without `--idempotent` they are optional: old brokers have none, ACLs may deny
+/// them, and they require an active controller.
 fn producer(client: &mut Client, args: &ProduceArgs) -> Result<(i64, i16), ClientError> {
     if args.idempotent {
         return client.init_producer_id();

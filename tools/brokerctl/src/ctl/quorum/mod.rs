@@ -1,4 +1,4 @@
-//! `brokerctl quorum`: who votes on the metadata.
+//! `brokerctl quorum`: manages the voters of the metadata quorum.
 
 mod recover;
 
@@ -14,7 +14,6 @@ const NOTES: &str = "\
 'brokerctl cluster --verbose' lists the voters and observers. A node must be running as an observer before it can become a voter. \
 On Apache Kafka, add voters with kafka-metadata-quorum instead, which reads the new controller's listener from its configuration.";
 
-/// What to do with the metadata quorum.
 #[derive(Debug, Subcommand)]
 pub enum QuorumCommand {
     /// Promote an observer to voter

@@ -1,4 +1,4 @@
-//! `brokerctl quorum recover`: works on the data directory of a stopped node.
+//! `brokerctl quorum recover`: rebuilds the quorum from the data directory of a stopped node.
 
 use std::borrow::Borrow;
 use std::fs::{self, File};
@@ -36,7 +36,6 @@ pub struct RecoverArgs {
     execute: bool,
 }
 
-/// Runs `quorum recover`.
 pub fn run(args: &RecoverArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let path = args.data_dir.join(LOG_FILE);
     let unusable = |why: String| CtlError::Refused(format!("cannot recover from {}: {why}", path.display()));
@@ -95,7 +94,7 @@ fn first_names(names: &[impl Borrow<str>]) -> String {
     names[..names.len().min(NAMES_SHOWN)].join(", ") + more
 }
 
-/// What the operator needs to choose a node and to decide.
+/// The facts that the operator needs to choose a node and to assess the possible loss.
 struct Report<'a> {
     survivor: &'a Survivor,
     me: BrokerId,

@@ -15,7 +15,7 @@ impl From<Error> for CtlError {
     }
 }
 
-/// A name as part of a path or a query.
+/// Percent-encodes a name for a URL path or query.
 pub fn escaped(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
@@ -49,7 +49,7 @@ pub trait Registry {
         self.send("GET", target, "")
     }
 
-    /// Null if it does not exist.
+    /// Returns null if the resource does not exist.
     fn get_optional(&mut self, target: &str) -> Result<Value, CtlError> {
         self.get(target).or_else(|error| {
             if matches!(error, CtlError::NotFound(_)) { Ok(Value::Null) } else { Err(error) }

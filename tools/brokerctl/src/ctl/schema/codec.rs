@@ -45,7 +45,8 @@ impl Decoder {
         Decoder { client, schemas: BTreeMap::new() }
     }
 
-    /// JSON text, or why this record has none. The outer error concerns the registry.
+    /// Returns the JSON text, or the reason why this record cannot be decoded. The outer error is a failure
+    /// of the registry.
     pub fn decode(
         &mut self,
         topic: &str,
@@ -76,7 +77,7 @@ impl Decoder {
     }
 }
 
-/// Which schemas `produce` uses.
+/// Options that select the schemas for `produce`.
 #[derive(Debug, clap::Args)]
 pub struct EncoderArgs {
     /// Subject or schema id for --key-type schema [default: TOPIC-key]
@@ -97,7 +98,7 @@ pub struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// `has_schema` is for keys and for values.
+    /// `has_schema` is indexed by `Part`: the key, then the value.
     pub fn new(
         client: &mut Client,
         topic: &str,

@@ -17,7 +17,6 @@ use crate::client::Client;
 use crate::ctl::table::{count_text, write_table};
 use crate::ctl::{CtlError, GlobalArgs, ask};
 
-/// What to do with schemas.
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
     /// List subjects with their latest version, or all versions of one subject
@@ -86,7 +85,7 @@ pub struct SchemaArgs {
     normalize: bool,
 }
 
-/// A setting of a scope.
+/// Options of `schema config` and `schema mode`.
 #[derive(Debug, Args)]
 pub struct SettingArgs {
     /// Subject, or a context as :.NAME: [default: the whole registry]

@@ -13,14 +13,14 @@ use crate::client::Client;
 use crate::ctl::CtlError;
 use crate::ctl::table::count_text;
 
-/// When `migrate` turns to the schemas.
+/// The stage of the migration at which the schema step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It only checks, because the source can still delete schemas.
+    /// Only validates, because schemas can still be deleted in the source.
     Start,
-    /// It imports: producers need the schemas as soon as the topics are switched.
+    /// Imports the schemas, which producers need as soon as the topics are switched.
     BeforeSwitch,
-    /// It allows new ids.
+    /// Finalizes the import, which allows new schema ids to be registered.
     AfterSwitch,
 }
 
@@ -30,7 +30,7 @@ fn failed(what: &'static str) -> impl Fn(CtlError) -> CtlError {
     }
 }
 
-/// Imports the source's own registry and its topic `_schemas`. Returns remarks for the user.
+/// Imports the source's built-in registry and its `_schemas` topic. Returns notes for the operator.
 pub fn migrate(
     old: &mut Client,
     new: &mut Client,
@@ -101,7 +101,8 @@ fn may_have(client: &mut Client, topic: &str) -> Result<bool, ClientError> {
     match client.topic(topic, false) {
         Ok(_) => Ok(true),
         Err(ClientError::NoSuchTopic { .. }) => Ok(false),
-        // Metadata is denied whether or not the topic exists. DescribeLogDirs needs only DESCRIBE on the cluster.
+        // Metadata is denied whether or not the topic exists. DescribeLogDirs needs only DESCRIBE on the
+        // cluster.
         Err(error) if is_denied(&error) => {
             let Ok(cluster) = client.describe_cluster() else { return Ok(true) };
             let (brokers, mut replicas) = (cluster.brokers, PartitionsByBroker::default());

@@ -5,7 +5,7 @@
 //! | `api` | requests to a registry: this cluster's over the Kafka port, or another one over HTTP |
 //! | `codec` | encoding and decoding for `produce` and `consume` |
 //! | `sources`, `transfer` | reading a whole registry; import and export |
-//! | `migration` | the step of `migrate` |
+//! | `migration` | the schema step of `migrate` |
 //! | `command` | the subcommands |
 
 mod api;

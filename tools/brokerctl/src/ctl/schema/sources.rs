@@ -12,7 +12,7 @@ use super::api::{Registry, escaped, setting_path};
 use crate::client::Client;
 use crate::ctl::CtlError;
 
-/// A registry's state, and how many records were not part of it.
+/// A registry's state, and the number of records that were ignored while loading it.
 #[derive(Default)]
 pub struct Loaded {
     pub state: State,
@@ -28,7 +28,7 @@ impl Loaded {
     }
 }
 
-/// This cluster's registry.
+/// Loads the cluster's built-in registry.
 pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
     let mut replica = Replica::default();
     while !replica.is_loaded() {
@@ -46,7 +46,7 @@ pub fn of_cluster(client: &mut Client) -> Result<State, CtlError> {
     Ok(replica.state)
 }
 
-/// The topic of Confluent's registry, Karapace or Redpanda.
+/// Loads the schema topic of Confluent's registry, Karapace or Redpanda.
 pub fn of_topic(client: &mut Client, name: &str) -> Result<Loaded, CtlError> {
     let (topic, mut loaded) = (client.topic(name, false)?, Loaded::default());
     let config = ConsumerConfig {
@@ -100,7 +100,7 @@ pub fn read_text(path: &Path) -> Result<String, CtlError> {
         .map_err(|reason| CtlError::Data(format!("{}: {reason}", path.display())))
 }
 
-/// An export.
+/// Loads a file written by `schema export`.
 pub fn of_file(path: &Path) -> Result<Loaded, CtlError> {
     let mut loaded = Loaded::default();
     for (line, number) in serde_json::Deserializer::from_str(&read_text(path)?).into_iter::<Value>().zip(1..)
@@ -118,7 +118,7 @@ fn texts(json: &Value) -> impl Iterator<Item = &str> {
     json.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// Another registry, through its REST API.
+/// Loads another registry through its REST API.
 pub fn of_registry(registry: &mut dyn Registry) -> Result<Loaded, CtlError> {
     let (mut loaded, mut subjects) = (Loaded::default(), BTreeSet::new());
     // Some registries limit the length of the list, and some ignore the offset.

@@ -1,4 +1,4 @@
-//! Import and export. Both keep ids, can be repeated, and compare the result.
+//! Schema import and export. Both preserve ids, are idempotent, and verify the result.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::ctl::CtlError;
 const REQUEST_BYTES: usize = 256 << 10;
 const PROBLEMS_LISTED: usize = 20;
 
-/// A heading with the number of problems and the first of them. `None` if there are none.
+/// Formats `heading` with the number of problems and the first few of them. Returns `None` if there are none.
 pub fn listed(what: &str, problems: &[String]) -> Option<String> {
     let count = problems.len();
     (count > 0).then(|| format!("{what} ({count}): {}", problems[..count.min(PROBLEMS_LISTED)].join("; ")))
@@ -38,8 +38,8 @@ fn verify(source: &State, has: impl Fn(&std::sync::Arc<Version>) -> bool) -> Res
     )
 }
 
-/// Returns how many versions were added to `target`, the cluster's registry, or changed.
-/// `is_final` allows registrations beside a former registry's topic.
+/// Returns the number of versions added or changed in `target`, the cluster's registry. `is_final` marks the
+/// import as complete, which allows registrations even though a former registry's topic exists.
 pub fn import(
     client: &mut Client,
     source: &State,
@@ -50,7 +50,8 @@ pub fn import(
     check_conflicts(source, target)?;
     let mut records =
         target.import(&source.export().chain(is_final.then_some(Record::Imported)).collect::<Vec<_>>())?;
-    // Settings go first: after an interruption, a migration would take the missing ones of a subject for deleted.
+    // Settings go first: after an interruption, a migration would treat a subject's missing settings as
+    // deleted.
     records.sort_by_key(|record| matches!(record, Record::Schema(_) | Record::Imported));
     if !is_dry_run {
         let mut lines = records.iter().map(Record::to_line).peekable();
@@ -68,7 +69,7 @@ pub fn import(
     Ok(records.iter().filter(|record| matches!(record, Record::Schema(_))).count())
 }
 
-/// What the user must know about imported schemas.
+/// Returns notes on the registry's mode and on imported schemas that cannot be parsed.
 pub fn notes(state: &State) -> String {
     let unusable = state.with_prefix("").filter_map(|version| {
         let error = state
@@ -112,10 +113,10 @@ fn in_dependency_order(state: &State) -> Vec<&Version> {
     ordered
 }
 
-/// Copies to another registry, with each subject in IMPORT mode meanwhile.
+/// Copies the schemas to another registry. Each subject is in IMPORT mode during the copy.
 pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError> {
     let (ordered, before) = (in_dependency_order(state), sources::of_registry(registry)?.state);
-    // The other registry may have reprinted what an earlier run has copied.
+    // The other registry may have reformatted the schemas that an earlier run copied.
     let is_same = |it: &Version| {
         copy_in(&before, it).is_some()
             && normal_form(state, it).is_some_and(|ours| Some(ours) == normal_form(&before, it))
@@ -129,7 +130,7 @@ pub fn export(state: &State, registry: &mut dyn Registry) -> Result<(), CtlError
         .iter()
         .try_for_each(|subject| set_mode(registry, subject, Some(Mode::Import)))
         .and_then(|()| copy(state, &ordered, &before, registry));
-    // After a failure, the target gets its own modes back.
+    // After a failure, restore the target's previous modes.
     let modes = if copied.is_ok() { state } else { &before };
     let failures = subjects.iter().filter_map(|subject| {
         set_mode(registry, subject, modes.own_mode(subject))

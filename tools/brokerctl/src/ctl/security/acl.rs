@@ -1,4 +1,4 @@
-//! `brokerctl acl`: what users may do.
+//! `brokerctl acl`: lists, adds and removes ACLs.
 
 use std::io::Write;
 
@@ -20,7 +20,6 @@ Examples:
 
 A deny ACL takes precedence over any allow ACL. Allowing read, write, delete or alter implies describe.";
 
-/// What to do with access control lists.
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
     /// List ACLs
@@ -62,8 +61,8 @@ pub struct EntryArgs {
     /// Apply to the cluster resource
     #[arg(long)]
     cluster: bool,
-    /// Comma-separated operations: read, write, create, delete, alter, describe, describe_configs, alter_configs,
-    /// cluster_action, idempotent_write or all
+    /// Comma-separated operations: read, write, create, delete, alter, describe, describe_configs,
+    /// alter_configs, cluster_action, idempotent_write or all
     #[arg(long, short, value_delimiter = ',', required = true, value_parser = operation)]
     operation: Vec<Operation>,
     /// Deny the operations instead of allowing them

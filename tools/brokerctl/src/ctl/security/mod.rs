@@ -1,4 +1,4 @@
-//! `brokerctl user`, `acl` and `quota`: who may log in, what they may do, and how much.
+//! `brokerctl user`, `acl` and `quota`: authentication, authorization and client quotas.
 
 pub mod acl;
 pub mod quota;

@@ -1,4 +1,4 @@
-//! `brokerctl quota`: how much users, client ids and addresses may have.
+//! `brokerctl quota`: quotas of users, client ids and IP addresses.
 
 use std::io::Write;
 
@@ -17,7 +17,6 @@ Quotas apply per broker:
   connection_creation_rate   new connections per second from an IP address
 The entity name 'default' sets the quota for every user, client id or IP address that has none of its own.";
 
-/// What to do with quotas.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
     /// List quotas

@@ -1,4 +1,4 @@
-//! `brokerctl user`: the users of SCRAM, and of PLAIN, which checks the same passwords.
+//! `brokerctl user`: SCRAM credentials, which SASL/PLAIN also uses.
 
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
@@ -17,7 +17,6 @@ use crate::ctl::{CtlError, GlobalArgs};
 const PASSWORDS: &str = "\
 The password is the first line of standard input or of --password-file. It is hashed locally and never sent to the broker.";
 
-/// What to do with users.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// List users and their SCRAM mechanisms

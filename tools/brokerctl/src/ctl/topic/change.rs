@@ -26,7 +26,7 @@ pub struct AlterArgs {
     check: bool,
 }
 
-/// What to change; at least one of them.
+/// The changes to apply. At least one is required.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct ChangeArgs {
@@ -41,7 +41,6 @@ struct ChangeArgs {
     unset: Vec<String>,
 }
 
-/// Runs `topic alter`.
 pub fn alter(client: &mut Client, args: &AlterArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let names = chosen(client, std::slice::from_ref(&args.name))?;
     names.iter().try_for_each(|name| alter_one(client, name, args, json, out))
@@ -67,7 +66,7 @@ fn alter_one(
         value: String::new(),
     });
     let changes: Vec<ConfigChange> = set.chain(unset).collect();
-    // What cannot be done is found before anything is.
+    // Validate all changes before applying any.
     let passes: &[bool] = if args.check { &[true] } else { &[true, false] };
     for validate_only in passes {
         if !changes.is_empty() {
@@ -94,7 +93,7 @@ fn alter_one(
     writeln!(out, "{}", printable(&line)).map_err(CtlError::stdout)
 }
 
-/// What somebody is asked before topics go.
+/// Builds the confirmation prompt for deleting the topics, including their record count.
 pub fn question(client: &mut Client, names: &[String]) -> Result<String, CtlError> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics = client.topics_named(&names)?;
@@ -116,7 +115,6 @@ pub fn question(client: &mut Client, names: &[String]) -> Result<String, CtlErro
     })
 }
 
-/// Runs `topic delete`.
 pub fn delete(
     client: &mut Client,
     names: &[String],

@@ -1,4 +1,4 @@
-//! `brokerctl topic create`.
+//! `brokerctl topic create|clone`.
 
 use std::io::Write;
 
@@ -34,7 +34,6 @@ pub struct CreateArgs {
     check: bool,
 }
 
-/// Runs `topic clone`.
 pub fn clone(
     client: &mut Client,
     source: &str,
@@ -50,7 +49,6 @@ pub fn clone(
     .map_err(CtlError::stdout)
 }
 
-/// Runs `topic create`.
 pub fn run(client: &mut Client, args: &CreateArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let topic = NewTopic {
         name: args.name.clone(),

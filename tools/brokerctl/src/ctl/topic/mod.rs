@@ -20,7 +20,6 @@ use super::pattern::Pattern;
 use super::{CtlError, GlobalArgs, ask};
 use crate::client::{Client, Topic};
 
-/// What to do with topics.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
     /// Create a topic
@@ -36,7 +35,8 @@ pub enum TopicCommand {
     Restore(restore::RestoreArgs),
     /// List topics
     List {
-        /// Topic names, patterns such as 'orders-*', or regular expressions such as '/orders-[0-9]+/' [default: all]
+        /// Topic names, patterns such as 'orders-*', or regular expressions such as '/orders-[0-9]+/'
+        /// [default: all]
         #[arg(value_name = "PATTERN", value_parser = Pattern::parse)]
         names: Vec<Pattern>,
         /// Include internal topics
@@ -65,12 +65,13 @@ pub enum TopicCommand {
     },
 }
 
-/// The names that patterns stand for, each once. A name stands for itself, whether or not there is such a topic.
+/// Expands patterns to topic names, without duplicates. A literal name is returned whether or not the topic
+/// exists.
 fn chosen(client: &mut Client, patterns: &[Pattern]) -> Result<Vec<String>, CtlError> {
     chosen_or_missing(client, patterns, false)
 }
 
-/// As [`chosen`]; with `may_be_missing` a pattern need not match anything.
+/// Like [`expand_patterns`], but with `allow_no_match` a pattern need not match any topic.
 fn chosen_or_missing(
     client: &mut Client,
     patterns: &[Pattern],

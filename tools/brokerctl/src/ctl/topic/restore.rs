@@ -22,7 +22,8 @@ Points are kept for restore_point_retention_ms, by default an hour.";
 pub struct RestoreArgs {
     /// The topic's name in the restore point
     name: String,
-    /// Use the newest point that has the topic and is not later than this, such as 2026-03-01T12:00:00Z or -10m [default: the newest]
+    /// Use the newest point that has the topic and is not later than this, such as 2026-03-01T12:00:00Z or
+    /// -10m [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     at: Option<i64>,
     /// Restore it under this name

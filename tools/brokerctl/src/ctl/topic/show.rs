@@ -14,7 +14,6 @@ use crate::ctl::CtlError;
 use crate::ctl::pattern::Pattern;
 use crate::ctl::table::{bytes_text, cell, count_text, list_text, write_table};
 
-/// Runs `topic list`.
 pub fn list(
     client: &mut Client,
     names: &[Pattern],
@@ -50,22 +49,22 @@ pub fn list(
     write_table(out, &["TOPIC", "PARTITIONS", "REPLICAS", "ID"], &rows).map_err(CtlError::stdout)
 }
 
-/// What `topic describe` shows of a topic.
+/// The data that `topic describe` prints.
 struct Description {
     topic: Topic,
     start: BTreeMap<TopicPartition, i64>,
     end: BTreeMap<TopicPartition, i64>,
-    /// Bytes of each partition's log at its leader.
+    /// The size of each partition's log on its leader, in bytes.
     sizes: BTreeMap<TopicPartition, u64>,
     tiered: BTreeMap<TopicPartition, kafka_client::TieredLog>,
     configs: BTreeMap<String, String>,
 }
 
-/// A leader that has just stopped is in the metadata until it is fenced.
+/// A leader that has just stopped stays in the metadata until it is fenced, so connection failures are
+/// retried.
 const FAILOVER_ATTEMPTS: u32 = 10;
 const FAILOVER_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// Runs `topic describe`.
 pub fn describe(client: &mut Client, name: &str, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut attempts = 1;
     loop {
@@ -108,7 +107,8 @@ fn describe_topic(
     .map_err(CtlError::stdout)
 }
 
-/// The log sizes reported by those `leaders` that support DescribeLogDirs, if the user may describe the cluster.
+/// The log sizes reported by those `leaders` that support DescribeLogDirs, if the user may describe the
+/// cluster.
 fn sizes(
     client: &mut Client,
     leaders: &PartitionsByBroker,
@@ -121,8 +121,9 @@ fn sizes(
     sizes.complete()
 }
 
-/// What the topic itself has configured; nothing if the broker does not serve the request. If the user may not describe configs,
-/// text output warns, and JSON output fails, because a script would take an empty object for the truth.
+/// The topic's config overrides; empty if the broker does not support DescribeConfigs. If the user may not
+/// describe configs, text output warns and JSON output fails, because a script would mistake an empty object
+/// for the absence of overrides.
 fn own_configs(client: &mut Client, name: &str, json: bool) -> Result<BTreeMap<String, String>, CtlError> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() };
     let entries = match client.describe_configs(&resource, false) {
@@ -164,7 +165,7 @@ impl Description {
         })
     }
 
-    /// Offsets between start and end, over all partitions.
+    /// The number of offsets between log start and log end, summed over all partitions.
     fn records(&self) -> i64 {
         let start = |partition| self.start.get(partition).copied().unwrap_or_default();
         self.end.iter().map(|(partition, end)| end - start(partition)).sum()

@@ -46,8 +46,8 @@ pub struct AbortArgs {
     /// Abort the transaction instead of only showing it
     #[arg(long)]
     execute: bool,
-    /// Abort even if the transaction is live or its coordinator cannot be queried; a later commit then succeeds without this
-    /// partition's records
+    /// Abort even if the transaction is live or its coordinator cannot be queried; a later commit then
+    /// succeeds without this partition's records
     #[arg(long)]
     force: bool,
 }

@@ -2,8 +2,8 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `show` | `txn list`, `txn describe`: what coordinators know |
-//! | `hanging` | `txn hanging`, `txn abort`: transactions in partitions that no coordinator ends |
+//! | `show` | `txn list`, `txn describe`: the coordinators' view |
+//! | `hanging` | `txn hanging`, `txn abort`: open transactions that no coordinator will complete |
 
 mod hanging;
 mod show;
@@ -14,7 +14,6 @@ use clap::Subcommand;
 
 use super::{CtlError, GlobalArgs};
 
-/// What to do with transactions.
 #[derive(Debug, Subcommand)]
 pub enum TxnCommand {
     /// List transactional ids with their states

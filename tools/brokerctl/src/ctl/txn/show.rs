@@ -14,7 +14,8 @@ use crate::ctl::time::utc_text;
 /// Options of `txn list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Comma-separated states to list: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort
+    /// Comma-separated states to list: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit,
+    /// CompleteAbort
     #[arg(long, value_delimiter = ',')]
     state: Vec<String>,
     /// Comma-separated producer ids to list
@@ -30,7 +31,6 @@ pub struct DescribeArgs {
     ids: Vec<String>,
 }
 
-/// Runs `txn list`.
 pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let found = client.list_transactions(&args.state, &args.producer)?;
     if json {
@@ -49,7 +49,6 @@ pub fn list(client: &mut Client, args: &ListArgs, json: bool, out: &mut dyn Writ
     write_table(out, &header, &rows.collect::<Vec<_>>()).map_err(CtlError::stdout)
 }
 
-/// Runs `txn describe`.
 pub fn describe(
     client: &mut Client,
     args: &DescribeArgs,

@@ -3,9 +3,9 @@
 //! | field | |
 //! |---|---|
 //! | `path`, `data`, `acl`, `session` | data is text, `{"hex": …}` or null; an ACL entry is `[permissions, scheme, id]` |
-//! | `kind`, `ttl_ms` | `persistent`, `ephemeral`, `container`, `ttl` or `generated`; absent if the server does not say |
+//! | `kind`, `ttl_ms` | `persistent`, `ephemeral`, `container`, `ttl` or `generated`; absent if the server does not report it |
 //! | `version`, `acl_version`, `sequence`, `created_ms`, `modified_ms` | absent in dumps of earlier releases |
-//! | `error` | instead of all but `path`, for a node that could not be read: importing such a dump fails too |
+//! | `error` | replaces all fields but `path` if the node could not be read; importing such a dump fails too |
 
 use std::io::{BufRead, Write};
 
@@ -19,9 +19,9 @@ use super::server::{Entry, History, Node, Server};
 use crate::ctl::CtlError;
 use crate::ctl::encoding::Encoding;
 
-/// Why a node with masked digests cannot be copied.
+/// The error for a node whose ACL has masked digests.
 pub(super) const MASKED_ACL: &str = "reading the digests in its ACL requires ADMIN permission (see --auth)";
-/// What cannot be copied from a server without DescribeNode.
+/// The warning for a source without DescribeNode.
 pub(super) const KINDS_UNKNOWN: &str =
     "the source does not report which znodes are containers or have a TTL; they become persistent znodes";
 
@@ -33,7 +33,7 @@ pub(super) fn warn_kinds_unknown() {
     );
 }
 
-/// Prints the nodes from `top` on.
+/// Prints the subtree at `root`.
 pub(super) fn dump(server: &mut Server, top: &str, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut incomplete = 0;
     server.walk(top, &mut |entry| {

@@ -1,7 +1,8 @@
-//! `brokerctl znodes import`: makes a part of the target's tree equal to the source's.
+//! `brokerctl znodes import`: makes a subtree of the target equal to that of the source.
 //!
-//! The source is read completely before anything is written. Nothing is written where the target shows a cluster's metadata, nothing that was changed at the
-//! target is replaced without `--overwrite`, and nothing is deleted without `--delete`. Every difference that remains is reported, and fails the command.
+//! The source is read completely before anything is written. Paths at which the target exposes cluster
+//! metadata are never written, znodes modified on the target are replaced only with `--overwrite`, and znodes
+//! are deleted only with `--delete`. Every remaining difference is reported and fails the command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -60,7 +61,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Prints it; an error if there are problems.
+    /// Prints the report, and fails if it has problems.
     pub(super) fn print(&self, as_json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
         let Report { copied, updated, known, deleted, left_out, problems, notes } = self;
         let mut lines = Vec::new();
@@ -93,9 +94,9 @@ impl Report {
     }
 }
 
-/// Why a node was not imported.
+/// The failure to import one node.
 enum Failure {
-    /// The import continues.
+    /// The problem is reported, and the import continues.
     Problem(String),
     Fatal(CtlError),
 }
@@ -127,12 +128,13 @@ struct Import<'a> {
     target: &'a mut Server,
     /// The names of each node's children at the source.
     children: BTreeMap<&'a str, BTreeSet<&'a str>>,
-    /// Source paths that exist at the target, and whether their sequence counters there include all their children.
+    /// Source paths that exist at the target, and whether their sequence counters there include all their
+    /// children.
     present: BTreeMap<&'a str, bool>,
     report: Report,
 }
 
-/// Imports those of the entries that are within the requested path.
+/// Imports the entries that are within the requested path.
 pub(super) fn import(
     mut entries: Vec<Entry>,
     args: &ImportArgs,
@@ -208,7 +210,7 @@ impl<'a> Import<'a> {
             Ok(existing) => Some(existing),
             Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) => None,
             Err(error) => {
-                // Its children may be accessible all the same.
+                // The node's children may still be accessible.
                 self.present.insert(source, false);
                 return Err(error.into());
             }
@@ -233,7 +235,8 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// The node as the target is to have it. What the source does not say is taken from the target.
+    /// Returns the desired state of the node on the target. Metadata that the source lacks is taken from the
+    /// target.
     fn wanted(&self, source: &str, node: &Node, existing: Option<&Node>) -> Node {
         let at_target = existing.and_then(|existing| existing.history);
         let mut history = node.history.unwrap_or_else(|| {
@@ -256,7 +259,8 @@ impl<'a> Import<'a> {
         history.sequence = sequences[0].cast_unsigned().max(sequences[1].cast_unsigned()).cast_signed();
         let kind = node.kind.or(existing.and_then(|existing| existing.kind));
         match existing {
-            // An untouched root must not replace the ACL of the target's, and servers count the usage of quotas themselves.
+            // An untouched root must not replace the ACL of the target's, and servers count the usage of
+            // quotas themselves.
             Some(existing) if is_untouched_root(source, node) || is_quota_usage(source) => {
                 let history = at_target.map(|known| History { sequence: history.sequence, ..known });
                 Node { history, ..existing.clone() }
@@ -336,7 +340,7 @@ impl<'a> Import<'a> {
             requests.push(Request::Op(Op::Create { kind, path, data, acl, flags: mode.flags(), ttl_ms }));
         }
         match requests.iter().try_for_each(|request| self.target.client.ask(request, |_| ())) {
-            // Servers answer a request that is too large by closing the connection.
+            // Servers close the connection if a request is too large.
             Err(error @ ZookeeperError::Connection { .. }) => {
                 Err(Failure::Fatal(CtlError::Unreachable(format!(
                     "the import stopped at {path} ({} bytes): {error}; if the znode is too large, raise zookeeper_frame_bytes_max on the target",
@@ -347,7 +351,8 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Reports or deletes the children that only the target has. Those of the root are other applications'.
+    /// Reports or deletes the children that exist only on the target. Children of the root are ignored: they
+    /// belong to other applications.
     fn look_for_extras(&mut self, source: &str, path: &str, names: &[String]) -> Result<(), Failure> {
         let at_source = self.children.get(source);
         let is_extra =
@@ -390,7 +395,7 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// Adds what could not be carried over between these two servers.
+    /// Completes the report with the metadata that these two servers could not transfer.
     fn finish(mut self, entries: &[Entry]) -> Result<Report, CtlError> {
         let is_imported = |path: &str| self.present.get(path) == Some(&true);
         let nodes = entries.iter().filter(|(path, _)| is_imported(path));
@@ -429,7 +434,8 @@ impl<'a> Import<'a> {
 
 /// Whether the target's node may have a change that the source's lacks.
 fn was_changed_at_target((source, theirs): (&Node, History), (target, ours): (&Node, History)) -> bool {
-    // A copy keeps its creation time. Otherwise the target may have created the node itself, and versions say nothing.
+    // A copy keeps its creation time. If the times differ, the target may have created the node itself, and
+    // versions are not comparable.
     if theirs.created_ms != ours.created_ms
         && (&source.data, &source.acl, source.kind) != (&target.data, &target.acl, target.kind)
     {
@@ -455,7 +461,7 @@ fn is_quota_usage(path: &str) -> bool {
     path::is_within(path, path::QUOTA) && path.ends_with("/zookeeper_stats")
 }
 
-/// The lowest sequence counter with which a parent of these children repeats no name.
+/// The lowest sequence counter that cannot generate a duplicate of these child names.
 fn least_sequence(names: &BTreeSet<&str>) -> i32 {
     let after = |name: &&str| {
         let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;

@@ -1,6 +1,7 @@
-//! `brokerctl znodes`: the tree of ZooKeeper's clients, of this broker or of a ZooKeeper.
+//! `brokerctl znodes`: reads and writes the znode tree of this broker or of a ZooKeeper server.
 //!
-//! `server` reads whole nodes; `dump` prints them and reads such lines back; `import` writes them.
+//! `server` reads znodes with their metadata, `dump` prints and parses them as JSON Lines, and `import`
+//! writes them.
 
 mod dump;
 mod import;
@@ -24,10 +25,10 @@ use super::table::write_table;
 use super::{CtlError, GlobalArgs};
 use crate::zookeeper::{Zookeeper, ZookeeperError};
 
-/// Between two looks for events.
+/// The timeout of one wait for a watch event. The wait is then repeated.
 const EVENT_PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Options of all of them.
+/// Options of all `znodes` subcommands.
 #[derive(Debug, Args)]
 pub struct ZnodesArgs {
     /// ZooKeeper server address, such as the broker's zookeeper_listen
@@ -199,7 +200,7 @@ fn run_import(
     if entries.iter().any(lacks_kind) {
         dump::warn_kinds_unknown();
     }
-    // Only now, or its session could expire while the source is read.
+    // Connect only now, because the target's session could expire while the source is read.
     let mut target =
         Server::open(|| open(&args.zookeeper, args.auth.as_ref(), args.zookeeper_config.as_deref(), global))?;
     let report = import::import(entries, import, &mut target)?;
@@ -233,12 +234,12 @@ fn children(client: &mut Zookeeper, path: &str) -> Result<Vec<String>, CtlError>
     Ok(names)
 }
 
-/// The paths of a node and of all below it, parents first.
+/// The paths of `root` and all its descendants, parents first.
 fn descendants(client: &mut Zookeeper, top: &str) -> Result<Vec<String>, CtlError> {
     let (mut paths, mut left) = (Vec::new(), vec![top.to_owned()]);
     while let Some(path) = left.pop() {
         let names = match children(client, &path) {
-            // It was deleted after its parent was listed.
+            // The znode was deleted after its parent was listed.
             Err(CtlError::NotFound(_)) if path != top => continue,
             names => names?,
         };

@@ -1,4 +1,4 @@
-//! Whole nodes, read from this broker, from an earlier release of it, or from a ZooKeeper.
+//! Reads znodes with their metadata from this broker, an earlier release of it, or a ZooKeeper server.
 
 use std::borrow::Cow;
 
@@ -8,17 +8,17 @@ use protocol::zookeeper::{Acl, ErrorCode, NodeKind, Reply, Request, Stat};
 use crate::ctl::CtlError;
 use crate::zookeeper::{Zookeeper, ZookeeperError};
 
-/// A node that exists wherever the cluster's metadata are shown.
+/// A znode that exists on every server that exposes cluster metadata.
 const PROBE_PATH: &str = "/controller_epoch";
 
-/// A node with all that can be copied.
+/// A znode with all the state that can be copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Node {
     pub data: Option<Vec<u8>>,
     pub acl: Vec<Acl<'static>>,
-    /// None: persistent, container or TTL; ZooKeeper does not tell its clients which.
+    /// `None` means persistent, container or TTL, which ZooKeeper clients cannot distinguish.
     pub kind: Option<NodeKind>,
-    /// The session that owns it, or 0.
+    /// The session that owns an ephemeral node, or 0.
     pub session: i64,
     /// None in dumps of earlier releases.
     pub history: Option<History>,
@@ -39,23 +39,23 @@ pub(super) struct History {
 pub(super) type Entry = (String, Result<Node, String>);
 
 impl Node {
-    /// Whether its ACL lacks digests, which servers show only to clients with ADMIN permission.
+    /// Whether the ACL's digests are masked. Servers return them only to clients with ADMIN permission.
     pub(super) fn has_masked_acl(&self) -> bool {
         self.acl.iter().any(|entry| entry.scheme == "digest" && entry.id.ends_with(":x"))
     }
 }
 
-/// A session, and what its server can do.
+/// A session, and the capabilities of its server.
 pub(super) struct Server {
     pub client: Zookeeper,
-    /// Whether it has DescribeNode and RestoreNode.
+    /// Whether the server supports DescribeNode and RestoreNode.
     pub has_extensions: bool,
     /// Whether `/admin`, `/config` and so on are a cluster's metadata, where a write is a command.
     shows_cluster: bool,
 }
 
 impl Server {
-    /// Opens a session with `connect`, and finds out what the server is.
+    /// Opens a session with `connect`, and probes the server's capabilities.
     pub(super) fn open(connect: impl Fn() -> Result<Zookeeper, CtlError>) -> Result<Server, CtlError> {
         let mut client = connect()?;
         let is_generated = |reply: Reply<'_>| matches!(reply, Reply::Description(NodeKind::Generated, _));
@@ -84,7 +84,7 @@ impl Server {
             && if self.has_extensions { kafka::is_shown(path) } else { kafka::is_below_root(path) }
     }
 
-    /// A node and the names of its children, in order.
+    /// Reads a node and the sorted names of its children.
     pub(super) fn read(&mut self, path: &str) -> Result<(Node, Vec<String>), ZookeeperError> {
         let (data, acl, stat) = read_node(&mut self.client, path)?;
         let listing = Request::GetChildren { path, watch: false, with_stat: true };
@@ -116,7 +116,7 @@ impl Server {
         Ok((Node { data, acl, kind, session: stat.ephemeral_owner, history: Some(history) }, names))
     }
 
-    /// Calls `take` with each node from `top` on, parents first.
+    /// Calls `visit` for each node in the subtree at `root`, parents first.
     pub(super) fn walk(
         &mut self,
         top: &str,
@@ -129,7 +129,7 @@ impl Server {
                     left.extend(names.iter().rev().map(|name| path::child(&path, name)));
                     take((path, Ok(node)))?;
                 }
-                // It was deleted after its parent was listed.
+                // The znode was deleted after its parent was listed.
                 Err(ZookeeperError::Refused { code: ErrorCode::NO_NODE, .. }) if path != top => {}
                 Err(ZookeeperError::Refused { code: ErrorCode::NO_AUTH, .. }) => {
                     take((path, Err("no READ permission (see --auth)".to_owned())))?;
@@ -144,7 +144,7 @@ impl Server {
 /// A node's data, ACL and stat.
 pub(super) type Stored = (Option<Vec<u8>>, Vec<Acl<'static>>, Stat);
 
-/// Reads a node by ZooKeeper's own requests.
+/// Reads a node using only standard ZooKeeper requests.
 pub(super) fn read_node(client: &mut Zookeeper, path: &str) -> Result<Stored, ZookeeperError> {
     let (data, stat) = client.ask(&Request::GetData { path, watch: false }, |reply| match reply {
         Reply::Data(data, stat) => (data.map(Cow::into_owned), stat),

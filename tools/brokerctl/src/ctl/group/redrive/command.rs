@@ -38,7 +38,6 @@ pub struct RedriveArgs {
     execute: bool,
 }
 
-/// Runs `group redrive`.
 pub fn run(client: &mut Client, args: &RedriveArgs, json: bool, out: &mut dyn Write) -> Result<(), CtlError> {
     let progress_group = args.progress_group.clone().unwrap_or_else(|| format!("{}.redrive", args.group));
     if progress_group == args.group {

@@ -8,13 +8,13 @@ use crate::client::TopicPartition;
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
 
-/// A record's key, value and headers, without those of a dead letter.
+/// A record's key, value and headers, excluding the dead-letter headers.
 #[derive(Clone)]
 pub struct Contents {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// The size of the record that it was taken from.
+    /// The encoded size of the record that the contents came from.
     pub bytes: usize,
 }
 

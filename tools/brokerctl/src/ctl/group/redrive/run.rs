@@ -1,7 +1,8 @@
-//! One pass over a dead-letter topic, up to its end at the start.
+//! One pass over a dead-letter topic, up to the end offsets that it has when the pass starts.
 //!
-//! The dead letters of a partition are sent in order, so one offset describes the progress, even after an error. It is stored after
-//! the records are written, as a share group's start offset: unlike a committed offset, that never expires.
+//! The dead letters of a partition are sent in order, so one offset describes the progress, even after an
+//! error. It is stored after the records are written, as a share group's start offset: unlike a committed
+//! offset, that never expires.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ type Letters = Vec<(i64, Option<DeadLetter>)>;
 struct Batch {
     to: Option<TopicPartition>,
     records: Vec<Contents>,
-    /// The offset of each in the dead-letter partition.
+    /// The offset of each record in the dead-letter partition.
     offsets: Vec<i64>,
     bytes: usize,
 }

@@ -25,7 +25,8 @@ impl Sender {
         Ok(Sender { producer_id, producer_epoch, topics: BTreeMap::new(), sequences: BTreeMap::new() })
     }
 
-    /// Writes one batch with the first of `records`, as many as the topic's size limit allows. Returns their number.
+    /// Writes the longest prefix of `records` found to fit the topic's size limit as one batch, and returns
+    /// its length.
     pub fn send(
         &mut self,
         client: &mut Client,
@@ -46,7 +47,7 @@ impl Sender {
                 base_sequence: *sequence,
                 ..BatchOptions::default()
             });
-            // With its old timestamp, a record could expire again at once.
+            // With its original timestamp, a record could expire immediately.
             let timestamp_ms = now_ms();
             records.iter().for_each(|record| record.append_to(&mut builder, timestamp_ms));
             let next_sequence = sequence_after(*sequence, builder.record_count());

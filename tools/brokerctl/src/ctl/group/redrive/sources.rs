@@ -1,7 +1,8 @@
 //! Looks up source partitions, and reads the records that dead letters refer to.
 //!
-//! A group that reads uncommitted records may have dead letters of aborted transactions, written by Kafka or by an earlier release. Only the
-//! source partition knows, so it is read even for a dead letter with a copy.
+//! A group that reads uncommitted records may have dead letters of aborted transactions, written by Kafka or
+//! by an earlier release. Only the source partition has the transaction's outcome, so it is read even for a
+//! dead letter with a copy.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,7 +39,7 @@ struct Fetched {
     records: BTreeMap<i64, Contents>,
 }
 
-/// What becomes of a dead letter.
+/// The result of looking up a dead letter's source record.
 pub enum Resolution {
     Send(Contents),
     /// The broker confirms that the source partition is gone, or, without a copy, the record itself.

@@ -1,4 +1,4 @@
-//! Creates the source cluster's ACLs in the target cluster, so that one that is rejected never widens access.
+//! Creates the source cluster's ACLs in the target cluster, such that a rejected ACL never widens access.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +9,8 @@ use protocol::ErrorCode;
 
 use crate::client::ClientError;
 
-/// `allow.everyone.if.no.acl.found` opens a resource without ACLs. A DENY for this unused principal closes it, as its rejected ACLs would have.
+/// `allow.everyone.if.no.acl.found` opens a resource without ACLs. A DENY for this unused principal closes
+/// it, as its rejected ACLs would have.
 pub const PLACEHOLDER: &str = "User:brokerctl-migrate-placeholder";
 const EVERYONE: &str = "User:*";
 const ACLS_PER_REQUEST: usize = 1_000;
@@ -18,7 +19,8 @@ pub type Acls = BTreeSet<AclBinding>;
 /// Creates ACLs in the target cluster. After an error, any of them may exist.
 pub type Create<'c> = dyn FnMut(&[AclBinding]) -> Result<(), ClientError> + 'c;
 
-/// The ACLs that apply to `topics`, as literal ACLs: a prefix or a wildcard would also apply to the target's other topics.
+/// The ACLs that apply to `topics`, as literal ACLs: a prefix or a wildcard would also apply to the target's
+/// other topics.
 pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
     let of_topic = |topic: &str| {
         let literal = |acl: &AclBinding| AclBinding {
@@ -31,19 +33,19 @@ pub fn narrowed(source: &Acls, topics: &[&str]) -> Acls {
     topics.iter().copied().flat_map(of_topic).collect()
 }
 
-/// The state of one copy.
+/// The state of one ACL transfer.
 #[derive(Default)]
 pub struct Transfer {
     /// The ACLs that the target cluster should have.
     pub wanted: Acls,
-    /// Those that it is known to have.
+    /// The ACLs that the target cluster is known to have.
     pub target: Acls,
-    /// The wanted ACLs that were rejected or withheld, with the reason.
+    /// The desired ACLs that were rejected or withheld, with the reason.
     pub omitted: BTreeMap<AclBinding, String>,
 }
 
 impl Transfer {
-    /// Fails on an error that is not about one ACL.
+    /// Creates the missing ACLs. Fails on any error that is not specific to one ACL.
     pub fn run(&mut self, create: &mut Create<'_>) -> Result<(), ClientError> {
         let (denials, grants): (Vec<_>, Vec<_>) =
             self.wanted.difference(&self.target).cloned().partition(|acl| acl.permission == Permission::Deny);
@@ -81,7 +83,7 @@ impl Transfer {
                 (Err(error), [acl]) => {
                     self.omitted.insert(acl.clone(), rejection(error)?);
                 }
-                // The error does not say which ACL it is about. Creating one twice is harmless.
+                // The error does not identify the ACL, so bisect. Creating an ACL twice is harmless.
                 (Err(error), _) => {
                     rejection(error)?;
                     let (first, second) = batch.split_at(batch.len() / 2);
@@ -93,7 +95,7 @@ impl Transfer {
         Ok(())
     }
 
-    /// One for each resource pattern whose ACLs were all omitted.
+    /// Returns a placeholder ACL for each resource pattern whose ACLs were all omitted.
     fn placeholders(&self) -> Vec<AclBinding> {
         let placeholder = |acl: &AclBinding| AclBinding {
             principal: PLACEHOLDER.to_owned(),
@@ -108,7 +110,8 @@ impl Transfer {
     }
 }
 
-/// The reason why an ACL or a quota was rejected; or the error, if it would be the same for any other.
+/// Returns the reason why an ACL or a quota was rejected, or the error itself if it is not specific to that
+/// entry.
 pub fn rejection(error: ClientError) -> Result<String, ClientError> {
     const GENERAL: [ErrorCode; 2] = [ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::SECURITY_DISABLED];
     match error {

@@ -1,4 +1,5 @@
-//! Compares the ACLs, quotas and users of both clusters, adds what the target lacks, and reports what it did not accept.
+//! Compares the ACLs, quotas and users of both clusters, adds what the target lacks, and reports what it did
+//! not accept.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ const REMEDY: &str =
 /// The result of a copy, or of a dry run.
 #[derive(Default)]
 pub struct Report {
-    /// Lines for the operator.
+    /// Messages for the operator.
     pub remarks: Vec<String>,
     /// The topics on which the target cluster may allow what the source's ACLs forbid.
     pub exposed: Vec<String>,
@@ -29,7 +30,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The condition for copying records.
+    /// Fails if a topic is exposed. This is a precondition for copying records.
     pub fn require_protected(&self) -> Result<(), CtlError> {
         if self.exposed.is_empty() {
             return Ok(());
@@ -41,7 +42,7 @@ impl Report {
         )))
     }
 
-    /// The condition for the cutover.
+    /// Fails if an ACL or a quota is missing. This is a precondition for the cutover.
     pub fn require_complete(&self) -> Result<(), CtlError> {
         match self.is_incomplete {
             true => {
@@ -57,7 +58,8 @@ impl Report {
     }
 }
 
-/// `topics` are those whose records are copied. A dry run applies the checks of this release's broker in place of the target's.
+/// `topics` are those whose records are copied. A dry run applies the checks of this release's broker in
+/// place of the target's.
 pub fn copy(migration: &mut Migration<'_>, topics: &[&str], is_dry_run: bool) -> Report {
     let mut step = Step { migration, is_dry_run, report: Report::default() };
     if step.migration.selection.no_access {
