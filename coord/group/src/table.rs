@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::either::Group;
 
-/// Reads like a map; every change goes through a method that keeps the sizes current.
+/// Dereferences to a map for reads. Every change goes through a method that keeps the sizes current.
 #[derive(Debug, Default)]
 pub(super) struct GroupTable {
     groups: BTreeMap<Rc<str>, Group>,

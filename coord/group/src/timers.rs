@@ -1,38 +1,39 @@
-//! What the deadlines of a group coordinator are for.
+//! The timers of a group coordinator.
 
 use std::rc::Rc;
 
-/// What a deadline is for.
+/// Identifies a timer. The fields are the group id and, for a member's timer, the member id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Expired offsets are looked for.
+    /// The periodic check for expired offsets.
     OffsetExpiry,
-    /// Offsets of deleted topics remain to be removed.
+    /// Continues to remove the offsets of deleted topics.
     DeletedTopics,
-    /// The topic ids of committed offsets are compared with the metadata.
+    /// Compares the topic ids of committed offsets with the metadata.
     TopicIds,
-    /// A classic group's session with a member (or with one that was given an id and has not come back with it).
+    /// The session timeout of a classic member, or of a pending member that has not rejoined with its
+    /// assigned id.
     ClassicSession(Rc<str>, Rc<str>),
-    /// A classic group waits for its members to rejoin.
+    /// The deadline for the members of a classic group to rejoin.
     ClassicJoin(Rc<str>),
-    /// A classic group waits for its members to synchronize.
+    /// The deadline for the members of a classic group to send SyncGroup.
     ClassicSync(Rc<str>),
-    /// A consumer group's session with a member.
+    /// The session timeout of a consumer group member.
     ConsumerSession(Rc<str>, Rc<str>),
-    /// A consumer group waits for a member to give up partitions.
+    /// The deadline for a consumer group member to revoke partitions.
     ConsumerRebalance(Rc<str>, Rc<str>),
-    /// A consumer group waits for a member of the classic protocol to join again.
+    /// The deadline for a classic member of a consumer group to rejoin.
     ConsumerJoin(Rc<str>, Rc<str>),
-    /// A consumer group waits for a member of the classic protocol to synchronize.
+    /// The deadline for a classic member of a consumer group to send SyncGroup.
     ConsumerSync(Rc<str>, Rc<str>),
-    /// A consumer group has become a classic one, which is to rebalance.
+    /// Starts the rebalance of a consumer group that was downgraded to a classic group.
     ConsumerDowngraded(Rc<str>),
-    /// A share group's session with a member.
+    /// The session timeout of a share group member.
     ShareSession(Rc<str>, Rc<str>),
-    /// A streams group's session with a member.
+    /// The session timeout of a streams group member.
     StreamsSession(Rc<str>, Rc<str>),
-    /// A streams group waits for a member to revoke tasks.
+    /// The deadline for a streams group member to revoke tasks.
     StreamsRebalance(Rc<str>, Rc<str>),
-    /// A group gets no new target assignment while this runs.
+    /// The minimum interval between two target assignments of a group.
     AssignmentInterval(Rc<str>),
 }

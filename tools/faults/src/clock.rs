@@ -1,8 +1,9 @@
-//! A wall clock that is wrong by as much as a file says, for a program that is started with this library in `LD_PRELOAD`.
+//! An `LD_PRELOAD` library that shifts the wall clock by an offset that is read from a file.
 //!
-//! The file named in `JUMPING_CLOCK` holds one number, the nanoseconds by which the clock is ahead (signed, 64 bits, the machine's byte order). It is
-//! mapped, so a change is seen at once, as somebody's `date -s` would be. Only `CLOCK_REALTIME` jumps: the monotonic clocks of a real machine do not
-//! either. It is for programs that ask through libc's `clock_gettime`, as those in Rust do.
+//! The file named in `JUMPING_CLOCK` holds the offset in nanoseconds, as a signed 64-bit integer in native
+//! byte order. It is memory-mapped, so a change takes effect immediately, like `date -s`. As on a real
+//! machine, only the realtime clocks jump, and monotonic clocks do not. The library affects programs that
+//! call libc's `clock_gettime`, as Rust programs do.
 
 use std::ffi::{CStr, c_int};
 use std::mem;
@@ -14,20 +15,20 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> c_int;
 
-/// libc's own function, once it was looked for.
+/// libc's `clock_gettime`, resolved on first use.
 static REAL: AtomicPtr<libc::c_void> = AtomicPtr::new(ptr::null_mut());
-/// The mapped number, once the file was opened.
+/// The mapped offset, initialized on first use.
 static AHEAD: AtomicPtr<AtomicI64> = AtomicPtr::new(ptr::null_mut());
-/// What [`AHEAD`] points to without a file.
+/// The target of [`OFFSET_NANOS`] if there is no file.
 static NOTHING: AtomicI64 = AtomicI64::new(0);
 
-/// libc's `clock_gettime`, whose wall clock is ahead by what the file says.
+/// Calls libc's `clock_gettime`, and adds the offset to the wall clock.
 ///
 /// # Safety
-/// As libc's: `time` is null or points to room for a `timespec`.
+/// As for libc: `time` must be null or valid for writing a `timespec`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
-    // SAFETY: the caller's promise is libc's condition.
+    // SAFETY: the caller upholds libc's contract.
     let result = unsafe { real()(clock, time) };
     if result == 0 && matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) {
         let ahead = nanos_ahead();
@@ -45,15 +46,15 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
 fn real() -> ClockGettime {
     let mut found = REAL.load(Ordering::Acquire);
     if found.is_null() {
-        // SAFETY: the name is a string that ends with NUL.
+        // SAFETY: the name is NUL-terminated.
         found = unsafe { libc::dlsym(libc::RTLD_NEXT, c"clock_gettime".as_ptr()) };
         if found.is_null() {
-            // SAFETY: abort is always allowed; there is no clock to go on with.
+            // SAFETY: `abort` has no preconditions.
             unsafe { libc::abort() };
         }
         REAL.store(found, Ordering::Release);
     }
-    // SAFETY: it is libc's function of this name, which has this type.
+    // SAFETY: the pointer is libc's `clock_gettime`, which has this signature.
     unsafe { mem::transmute::<*mut libc::c_void, ClockGettime>(found) }
 }
 
@@ -61,16 +62,18 @@ fn nanos_ahead() -> i64 {
     let mut mapped = AHEAD.load(Ordering::Acquire);
     if mapped.is_null() {
         mapped = map().unwrap_or(ptr::from_ref(&NOTHING).cast_mut());
-        // Two threads at once map it twice, which does no harm.
+        // Racing threads may map the file twice, which is harmless.
         AHEAD.store(mapped, Ordering::Release);
     }
-    // SAFETY: it points to `NOTHING` or to a mapping that stays for ever, both aligned and of that size.
+    // SAFETY: the pointer refers to `ZERO_OFFSET` or to a mapping that is never unmapped. Both are aligned
+    // and large enough.
     unsafe { (*mapped).load(Ordering::Relaxed) }
 }
 
-/// With libc alone: this runs inside of a function that everything else may call.
+/// Maps the offset file. Uses only libc, because any other code might call `clock_gettime` itself.
 fn map() -> Option<*mut AtomicI64> {
-    // SAFETY: the strings end with NUL; the descriptor is open when it is mapped, and the mapping outlives it.
+    // SAFETY: the strings are NUL-terminated. The descriptor is open during `mmap`, and the mapping outlives
+    // it.
     unsafe {
         let path = libc::getenv(VARIABLE.as_ptr());
         if path.is_null() {

@@ -1,4 +1,4 @@
-//! What is checked where nodes have to be looked at: after every event, and at the end.
+//! Checks that need the state of the nodes. They run after every event or at the end of a run.
 
 use broker_engine::controller::{ControllerHost, health};
 use broker_engine::replication::Host;
@@ -9,7 +9,8 @@ use storage::{Offset, TopicIdPartition};
 use super::world::World;
 
 impl World {
-    /// Whoever may be elected has every committed record on disk. Looks at what has changed.
+    /// Checks that every electable replica has all committed records on disk. Only changed partitions are
+    /// checked.
     pub(super) fn check_candidates(&mut self) {
         if self.oracle.due.is_empty() || self.awaits_restore() {
             return;
@@ -22,7 +23,8 @@ impl World {
         }
     }
 
-    /// An empty disk counts as one once the controller knows of it, and a damaged one once its broker is unfenced.
+    /// Ends a node's exemption from the check: for a wiped node once it has registered, and for a damaged
+    /// node once it is unfenced.
     fn note_registrations(&mut self) {
         for node in 0..self.nodes.len() {
             self.nodes[node].is_wiped &= !self.is_registered(node);
@@ -37,12 +39,12 @@ impl World {
             && registered == Some(node.shard.shard().metadata().membership.incarnation_id())
     }
 
-    /// Whether the node's present process is unfenced.
+    /// Whether the node's current process is unfenced.
     pub(super) fn is_unfenced(&self, node: usize) -> bool {
         self.is_registered(node) && self.oracle.truth.is_active(self.nodes[node].id)
     }
 
-    /// What the active controller's health check says.
+    /// Returns the first problem that the active controller's health check reports.
     pub(super) fn unhealthy(&self) -> Option<(Option<TopicIdPartition>, String)> {
         let problems =
             self.active_controller().and_then(|node| health::problems(&**self.nodes[node].shard.shard()));
@@ -58,7 +60,8 @@ impl World {
         Some((Some(id), format!("{text}: {state:?} with logs {logs:?}")))
     }
 
-    /// The health check has passed, so every partition that is not being reassigned has a leader and a full ISR.
+    /// Verifies a passed health check: every partition that is not being reassigned must have a leader and a
+    /// full ISR.
     pub(super) fn check_health_is_true(&mut self) {
         let degraded = self.partitions().find(|(_, state)| {
             !state.is_reassigning()
@@ -71,7 +74,7 @@ impl World {
         }
     }
 
-    /// A change that no health check can see yet.
+    /// Describes a change in progress that the health check cannot see yet, if any.
     pub(super) fn unseen_change(&self) -> Option<(Option<TopicIdPartition>, String)> {
         let active = self.nodes[self.active_controller()?].shard.shard();
         if active.metadata().applied.index() != self.oracle.truth_index() {
@@ -86,7 +89,7 @@ impl World {
         Some((Some(proposing.id), "an ISR change is not committed".to_owned()))
     }
 
-    /// What is not available while the node `stopped` is down, although it is replicated.
+    /// Describes a missing controller or an unavailable partition while the node `stopped` is down, if any.
     pub(super) fn unavailable(&self, stopped: usize) -> Option<(Option<TopicIdPartition>, String)> {
         if self.active_controller().is_none() || self.oracle.truth.is_active(self.nodes[stopped].id) {
             return Some((None, "there is no active controller that fences it".to_owned()));
@@ -120,7 +123,8 @@ impl World {
             if node.shard.log(id).is_some_and(|log| log.local_start_offset() < start) {
                 return Some((candidate, format!("the deletion of the records below {start}")));
             }
-            // A repair leaves out deleted records, so a replica that is copied from a repaired one never gets them.
+            // A repair omits deleted records, so a replica that is copied from a repaired one never gets
+            // them.
             let start = node.shard.last_local_start(id).map_or(start, |own| own.max(start));
             if let Some(lacking) = history.lacking(durable, from.max(start)) {
                 return Some((candidate, format!("{:?}", lacking.span)));
@@ -129,17 +133,18 @@ impl World {
         None
     }
 
-    /// At the end, every replica of `__znodes` gives the same tree.
+    /// Checks at the end of a run that every replica of `__znodes` replays to the same tree.
     pub(super) fn check_replicas_of_znodes(&mut self) {
         let Some(id) = self.oracle.znodes_partition() else { return };
         for node in &self.nodes {
             if node.shard.durable(id).is_some_and(|content| !self.oracle.znodes.is_replayed_from(content)) {
-                self.oracle.fail(Some(id), format!("the log of broker {} gives another tree", node.id));
+                self.oracle.fail(Some(id), format!("the log of broker {} replays to a different tree", node.id));
             }
         }
     }
 
-    /// What is not yet as it must be once faults have ended: everybody in sync, everything committed, everybody's questions answered. `None` if all is well.
+    /// Describes why the cluster has not converged after the faults have ended. Returns `None` once all
+    /// replicas are in sync, all records are committed and all clients have finished.
     pub(super) fn unsettled(&self) -> Option<(Option<TopicIdPartition>, String)> {
         let truth = &self.oracle.truth;
         if truth.topic_count() == 0 {
@@ -150,7 +155,7 @@ impl World {
                 return Some((None, format!("broker {} is down", node.id)));
             }
             if node.shard.shard().metadata().applied.index() != self.oracle.truth_index() {
-                // Restore points add metadata all the time, so this may hide a lasting cause.
+                // Restore points add metadata continuously, so this message could hide a persistent cause.
                 let more = self.unsettled_bucket().map(|cause| format!(", and {cause}")).unwrap_or_default();
                 return Some((None, format!("broker {} has not replayed all metadata{more}", node.id)));
             }
@@ -168,7 +173,7 @@ impl World {
                     || partition.in_sync_replicas.len() != partition.replicas.len()
                     || partition.is_reassigning()
                 {
-                    return Some((Some(id), format!("not all are in sync: {partition:?}")));
+                    return Some((Some(id), format!("not all replicas are in sync: {partition:?}")));
                 }
                 let end = self.oracle.history(id).map_or(Offset::ZERO, |history| history.end());
                 for broker in
@@ -176,13 +181,14 @@ impl World {
                 {
                     let log = self.nodes[broker.0 as usize].shard.log(id);
                     let offsets = log.map(|log| log.offsets());
-                    // A follower may hold more, of an earlier epoch, until its leader has something to put in its place.
+                    // A follower may keep extra records of an earlier epoch until the leader appends at those
+                    // offsets.
                     let has_all = offsets.is_some_and(|offsets| {
                         let is_even = offsets.durable_end_offset == end || *broker != partition.leader;
                         offsets.high_watermark == end && offsets.durable_end_offset >= end && is_even
                     });
                     if !has_all {
-                        let text = format!("broker {broker} does not have all up to {end}, or does not know");
+                        let text = format!("broker {broker} has a log end or high watermark other than {end}");
                         return Some((Some(id), text));
                     }
                     if offsets.is_some_and(|offsets| offsets.last_stable_offset < end) {

@@ -1,5 +1,5 @@
-//! What compaction may remove from a partition: records with a later one of the same key, those of aborted transactions, and tombstones. A marker goes after the
-//! records of its transaction.
+//! A model of compaction, which may remove superseded records, records of aborted transactions, and
+//! tombstones. A marker may be removed only after the records of its transaction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,19 +8,19 @@ use storage::Offset;
 
 use super::shard::StoredBatch;
 
-/// See the module.
+/// Tracks which records of one partition compaction may remove.
 #[derive(Debug, Default)]
 pub struct Cleaning {
-    /// Of each key the last record that counts.
+    /// The offset of each key's latest record, excluding open and aborted transactions.
     latest: HashMap<Vec<u8>, Offset>,
     /// Batches of open transactions, by producer id.
     open: BTreeMap<i64, Vec<StoredBatch>>,
-    /// Where batches of aborted transactions lie.
+    /// The base offsets of the batches of aborted transactions.
     aborted: BTreeSet<Offset>,
 }
 
 impl Cleaning {
-    /// Another batch is committed.
+    /// Records the next committed batch.
     pub fn committed(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         if let Some(marker) = EndTxnMarker::read(&view) {
@@ -45,7 +45,8 @@ impl Cleaning {
         }
     }
 
-    /// The first of the expected batches that `found` lacks, or lacks something of, though compaction must not remove it. Both are in order.
+    /// Returns the first expected batch with a record that compaction must retain but `found` lacks. Both
+    /// slices are sorted by offset.
     pub fn lacking<'a>(&self, expected: &'a [StoredBatch], found: &[StoredBatch]) -> Option<&'a StoredBatch> {
         let mut found = found.iter().peekable();
         expected.iter().find(|batch| {
@@ -55,7 +56,7 @@ impl Cleaning {
         })
     }
 
-    /// Whether compaction may leave this of a batch.
+    /// Whether compaction may reduce `batch` to `retained`.
     pub fn may_become(&self, batch: &StoredBatch, left: Option<&StoredBatch>) -> bool {
         let view = batch.view();
         if left == Some(batch) || view.is_control() || self.aborted.contains(&batch.span.base_offset) {
@@ -75,7 +76,7 @@ impl Cleaning {
     }
 }
 
-/// The transactions that batches leave open: their first batches, by producer id.
+/// The first batch of each transaction that is still open after `batches`, by producer id.
 fn open(batches: &[StoredBatch]) -> BTreeMap<i64, &StoredBatch> {
     let mut open = BTreeMap::new();
     for batch in batches {
@@ -89,7 +90,7 @@ fn open(batches: &[StoredBatch]) -> BTreeMap<i64, &StoredBatch> {
     open
 }
 
-/// The first batch of a transaction that has a marker among the expected batches, and none in what compaction has left of them.
+/// Returns the first batch of a transaction that has a marker in `expected` but none in `retained`.
 pub fn without_marker<'a>(expected: &[StoredBatch], left: &'a [StoredBatch]) -> Option<&'a StoredBatch> {
     let known = open(expected);
     open(left).into_iter().find(|(producer, _)| !known.contains_key(producer)).map(|(_, batch)| batch)

@@ -1,4 +1,4 @@
-//! The command line: which seeds, how many at a time, and what is told of them.
+//! The `simulate` command: runs seeds in parallel and prints their results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,10 +11,11 @@ use clap::Parser;
 
 use super::{Report, Settings, Workload, run};
 
-/// Lines of a failing run that are shown without --trace.
+/// The number of trace lines that are printed for a failing run without `--trace`.
 const SHOWN_LINES: usize = 80;
 
-/// Simulate a cluster in virtual time with seeded faults, and check that no acknowledged record is lost, duplicated or reordered.
+/// Simulate a cluster in virtual time with seeded faults, and check that no acknowledged record is lost,
+/// duplicated or reordered.
 #[derive(Debug, Parser)]
 #[command(name = "simulate", version, max_term_width = 110)]
 pub struct Arguments {
@@ -73,7 +74,7 @@ impl Arguments {
     }
 }
 
-/// What many runs came to.
+/// Statistics summed over all runs.
 #[derive(Debug, Default)]
 struct Totals {
     seeds: u64,
@@ -93,7 +94,7 @@ impl Totals {
     }
 }
 
-/// Runs what the arguments ask for. Fails if an invariant does not hold.
+/// Runs the selected seeds. Fails if any of them violates an invariant.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(Err(error)) =
@@ -117,7 +118,7 @@ pub fn main() -> ExitCode {
                     }
                     let report =
                         run(seed, arguments.settings(seed, arguments.trace && arguments.seed.is_some()));
-                    let mut results = results.lock().expect("nobody panics with it");
+                    let mut results = results.lock().expect("the lock is not poisoned");
                     results.0.add(&report);
                     if report.violation.is_some() || arguments.seed.is_some() {
                         has_failed.fetch_or(report.violation.is_some(), Ordering::Relaxed);
@@ -127,7 +128,7 @@ pub fn main() -> ExitCode {
             });
         }
     });
-    let (totals, reports) = results.into_inner().expect("nobody panics with it");
+    let (totals, reports) = results.into_inner().expect("the lock is not poisoned");
     let seconds = began.elapsed().as_secs_f64();
     let hours = totals.simulated_us as f64 / 3_600e6;
     println!(
@@ -148,7 +149,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Tells of one run; of one that failed also how it came to that, for which it is run again.
+/// Prints the result of a run. A failed run is repeated with tracing, to show the events that led to the
+/// violation.
 fn show(arguments: &Arguments, report: &Report) {
     println!("seed {}: hash {:016x}, {:.1} s", report.seed, report.hash, report.simulated_us as f64 / 1e6);
     if arguments.trace && arguments.seed.is_some() {
@@ -167,7 +169,7 @@ fn show(arguments: &Arguments, report: &Report) {
     }
 }
 
-/// With partitions by their topics' names instead of ids.
+/// Replaces the partition ids in `text` with `topic-index` names.
 fn named(text: &str, report: &Report) -> String {
     report.names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(&id.to_string(), name))
 }

@@ -1,5 +1,5 @@
-//! Faults that destroy stored data, and when they are allowed: every committed record and metadata entry must keep an intact copy on a
-//! node that the cluster relies on.
+//! Faults that destroy stored data, and when they are allowed: every committed record and metadata entry must
+//! keep an intact copy on a node that the cluster relies on.
 
 use broker_engine::controller::{ControllerHost, QuorumStatus};
 use coord::metadata::PartitionImage;
@@ -9,17 +9,19 @@ use super::faults::Fault;
 use super::settings;
 use super::world::{Event, World};
 
-/// What is done to the disks of a stopped node.
+/// A modification of the disks of a stopped node.
 #[derive(Debug, Clone, Copy)]
 pub enum Tampering {
     /// A file or directory is changed, truncated or removed.
     DamageFiles,
-    /// The last backup is put back. The node's metadata log had come to this term and index.
+    /// The last backup is restored. The fields are the term and last index that the node had reached in the
+    /// metadata quorum.
     Restore { term: u64, last: u64 },
 }
 
 impl World {
-    /// Replaces a node's disks with empty ones. A voter keeps its metadata while the quorum cannot do without it.
+    /// Replaces a node's disks with empty ones. A voter keeps its metadata if the quorum cannot tolerate the
+    /// loss.
     pub(super) fn wipe(&mut self, node: usize) {
         if !self.may_lose_logs(node) {
             return;
@@ -34,7 +36,7 @@ impl World {
         self.oracle.count("wipes of voters", u64::from(loses_metadata && is_voter(node)));
     }
 
-    /// Stops a working node for a backup, or to restore the one that it has.
+    /// Stops a running node to take a backup, or to restore its existing one.
     pub(super) fn back_up_or_restore(&mut self, node: usize) {
         let Some(QuorumStatus { term, last, .. }) = self.quorum_status(node) else { return };
         if self.nodes[node].shard.has_backup() {
@@ -105,9 +107,11 @@ impl World {
         self.oracle.count("partitions damaged on several replicas", u64::from(damaged.len() > 1));
     }
 
-    /// Logs may get lost only as long as nothing committed has but one copy, on one node at a time, and not during a reassignment.
+    /// Whether the node's logs may be destroyed. All committed records must have another copy, no other node
+    /// may be damaged, and no reassignment may be in progress.
     fn may_lose_logs(&self, node: usize) -> bool {
-        // A reassignment that is called off may drop those whom it has added, complete or not, and leave the lost disk as the only one that counts.
+        // Canceling a reassignment may remove the added replicas even if they are complete, and leave the
+        // lost disk as the only electable replica.
         let survives = |state: &PartitionImage| {
             complete_replicas(state).any(|other| other != node) && !state.is_reassigning()
         };
@@ -117,7 +121,8 @@ impl World {
             && self.partitions().all(|(_, state)| survives(state))
     }
 
-    /// A restored voter votes until it is found out, so the others must have everything that it has promised.
+    /// Whether a node's metadata may be rolled back. A restored voter keeps voting until it is detected, so
+    /// the other voters must have everything that it has acknowledged.
     fn may_forget(&self, node: usize, term: u64, last: u64) -> bool {
         let covers = |status: QuorumStatus| {
             let mut others =
@@ -127,7 +132,8 @@ impl World {
         !is_voter(node) || self.whole_quorum().is_some_and(covers)
     }
 
-    /// The active controller's view, if all voters are voters with the directories that they have.
+    /// The active controller's quorum status, if all controllers are voters under their current directory
+    /// ids.
     fn whole_quorum(&self) -> Option<QuorumStatus> {
         let status = self.quorum_status(self.active_controller()?)?;
         let voters = status.members.iter().filter(|member| member.is_voter).count();

@@ -1,4 +1,5 @@
-//! What goes wrong, and when: how rough a run is differs from seed to seed, because with constant faults little is ever committed.
+//! Fault injection. The kinds and the rate of faults vary by seed, because little is committed under constant
+//! faults.
 
 use coord::types::BrokerId;
 use protocol::partitioner::partition_of_group;
@@ -12,37 +13,37 @@ use super::random::Random;
 use super::settings::SESSION_TIMEOUT;
 use super::world::{Event, World};
 
-/// The character of a run.
+/// The parameters of a run that are derived from its seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Profile {
-    /// Between two faults, on the average. µs.
+    /// The approximate mean interval between faults.
     pub(super) fault_pace_us: u64,
     /// See [`super::network::Network`].
     pub(super) jitter_us: u64,
-    /// The longest sync of a disk that is not slow. µs.
+    /// The maximum sync latency of a healthy disk.
     pub(super) sync_us: u64,
-    /// Between two batches of a producer. µs.
+    /// The approximate interval between the batches of a producer.
     pub(super) produce_pace_us: u64,
-    /// Between two wishes of the administrator. µs.
+    /// The approximate interval between admin commands, or `None` for no commands.
     pub(super) admin_pace_us: Option<u64>,
-    /// Whether min.insync.replicas may become 1. Then a single replica commits, and no disk may get lost.
+    /// Whether `min.insync.replicas` may become 1. A single replica can then commit, so no disk may be lost.
     pub(super) lowers_min_insync: bool,
-    /// Whether records are deleted.
+    /// Whether the admin client sends DeleteRecords.
     pub(super) deletes_records: bool,
-    /// The epoch of a new transactional producer id: near the last one, producers get new ids all the time.
+    /// The initial epoch of a transactional producer id. A value near the maximum forces frequent changes of
+    /// the id.
     pub(super) first_epoch: i16,
-    /// When the producers of some partitions stop, if they do. µs.
+    /// When the producers of some partitions stop, if they do.
     pub(super) quiet_from_us: Option<u64>,
-    /// Whether the nodes that do not vote are added while the cluster runs.
+    /// Whether the non-voting nodes are added while the cluster runs.
     pub(super) adds_nodes_late: bool,
     /// Whether the controller rebalances replicas and grows internal topics.
     pub(super) rebalances: bool,
-    /// Which kinds of fault there are, by [`Profile::allows`].
+    /// A bit set of the enabled fault kinds; see [`Profile::allows`].
     kinds: u64,
 }
 
 impl Profile {
-    /// One of many.
     pub(super) fn draw(random: &mut Random) -> Self {
         let mut profile = Profile {
             fault_pace_us: 60_000 << random.below(5),
@@ -59,7 +60,7 @@ impl Profile {
             adds_nodes_late: random.one_in(2),
             rebalances: random.one_in(4),
         };
-        // The upper half of these bits means nothing else.
+        // The upper 32 bits are otherwise unused.
         if profile.kinds >> 60 < 12 {
             profile.first_epoch = i16::MAX - 4;
         }
@@ -71,41 +72,41 @@ impl Profile {
     }
 }
 
-/// Something that goes wrong, or is well again.
+/// The start or the end of a fault. A `usize` field is a node index.
 #[derive(Debug, Clone, Copy)]
 pub enum Fault {
-    /// A process dies.
+    /// A process crashes and restarts after a random delay.
     Crash(usize),
-    /// A process dies and is back at once, before anybody has missed it.
+    /// A process crashes and restarts before its session expires.
     CrashBriefly(usize),
-    /// A process is started, with the disk as it is.
+    /// A process starts on the node's existing disks.
     Restart(usize),
-    /// A process dies and its disks are replaced with empty ones.
+    /// A process crashes and its disks are replaced with empty ones.
     Wipe(usize),
-    /// Something is done to the disks of a stopped node, and it is started.
+    /// The disks of a stopped node are modified, and the node is started.
     Tamper(usize, Tampering),
-    /// A process does nothing until then. µs.
+    /// A process is suspended until the given time, in µs.
     Pause(usize, u64),
-    /// Syncs take long until then. µs.
+    /// Writes and syncs are slow until the given time, in µs.
     SlowDisk(usize, u64),
-    /// The logs' disk has no room until then. µs.
+    /// The log disk is full until the given time, in µs.
     FullDisk(usize, u64),
-    /// After so many more of these operations the logs' disk fails, until the process has ended.
+    /// The log disk fails after this many operations of this kind, until the process exits.
     FailDisk(usize, SimOp, u64),
-    /// An operator moves one of its replicas to another data directory.
+    /// An operator moves one of the node's replicas to another data directory.
     MoveReplica(usize),
     /// A connection breaks.
     Break(BrokerId, BrokerId),
-    /// Nothing gets through in one direction.
+    /// Traffic from the first broker to the second is blocked.
     Block(BrokerId, BrokerId),
-    /// It does again.
+    /// Ends a `Block`.
     Unblock(BrokerId, BrokerId),
-    /// A wall clock is set, so that it is ahead by so much. ms.
+    /// A wall clock is set ahead of the correct time by this many ms, or behind it if negative.
     SetClock(usize, i64),
 }
 
 impl World {
-    /// Draws the next fault, and when the one after it is drawn.
+    /// Injects a random fault, and schedules the next one.
     pub(super) fn next_fault(&mut self) {
         if self.is_ending {
             return;
@@ -158,7 +159,7 @@ impl World {
             }
             17..=18 => self.stop_for(node, Tampering::DamageFiles),
             19..=20 => self.flip_bytes(kind == 20),
-            // Of few nodes, so that a backup is soon followed by its restore.
+            // Only two nodes are used, so that a backup is soon followed by its restore.
             21..=23 => self.back_up_or_restore(if node < 3 { 1 } else { 3 }),
             24..=26 => self.fault(Fault::MoveReplica(node)),
             12..=14 => {
@@ -179,7 +180,7 @@ impl World {
             }
             _ => {
                 if self.random.one_in(4) {
-                    // The power of all fails.
+                    // A cluster-wide power failure.
                     (0..self.nodes.len()).for_each(|node| self.fault(Fault::Crash(node)));
                 } else {
                     self.topple_a_leader();
@@ -188,8 +189,8 @@ impl World {
         }
     }
 
-    /// What a leader appends last reaches one follower, whose disk is slow, and not the other; then somebody else leads. So logs part, and a sync may return after what
-    /// it was for has been cut off.
+    /// Crashes a leader whose last appends have reached only one follower, which has a slow disk. The logs
+    /// then diverge, and a sync may complete after its records were truncated.
     fn topple_a_leader(&mut self) {
         let partitions: Vec<(BrokerId, Vec<BrokerId>)> = self
             .oracle
@@ -205,7 +206,8 @@ impl World {
         self.topple(leader, &others, (20_000, 150_000));
     }
 
-    /// A broker reaches only the share group's coordinator, for so long that it is replaced as a leader without noticing.
+    /// Blocks traffic to `broker` from all but the share group's coordinator, for long enough that it loses
+    /// its leaderships without noticing.
     fn isolate_with_coordinator(&mut self, broker: BrokerId) {
         let home = PartitionId(partition_of_group(queues::GROUP, 2));
         let coordinator =
@@ -218,7 +220,7 @@ impl World {
         }
     }
 
-    /// A transaction is about to end: what is written then may be lost with its leader.
+    /// Occasionally crashes a leader when an EndTxn is sent, so that the resulting writes may be lost.
     pub(super) fn trouble_end_of_transaction(&mut self) {
         if self.is_ending || !self.profile.allows(15) || !self.random.one_in(16) {
             return;
@@ -231,7 +233,8 @@ impl World {
         }
     }
 
-    /// The leader dies at some moment of that span. µs.
+    /// Slows one follower's disk, blocks traffic to another, and crashes the leader after a delay in the
+    /// range `within_us`.
     fn topple(&mut self, leader: BrokerId, others: &[BrokerId], within_us: (u64, u64)) {
         let (Some(slow), Some(cut_off)) = (others.first(), others.last()) else { return };
         let (slow, cut_off) = if self.random.one_in(2) { (slow, cut_off) } else { (cut_off, slow) };
@@ -250,7 +253,6 @@ impl World {
         self.at(until_us, Event::Fault(Fault::Unblock(from, to)));
     }
 
-    /// Carries out a fault, or its end.
     pub(super) fn fault(&mut self, fault: Fault) {
         self.trace.note(|| format!("fault: {fault:?}"));
         match fault {
@@ -286,7 +288,8 @@ impl World {
         }
     }
 
-    /// Wrong clocks are put right after some seconds, and right ones are set wrong now and then: by days ahead, or by some time back.
+    /// Sets a node's wall clock and schedules its next jump. A wrong clock is corrected within seconds. A
+    /// correct one later jumps 8 days ahead or up to 15 minutes back.
     fn set_clock(&mut self, node: usize, ahead_ms: i64) {
         if self.is_ending {
             return;
@@ -309,7 +312,7 @@ impl World {
         }
     }
 
-    /// All faults end: whatever was broken is mended.
+    /// Ends all faults and starts the stopped nodes.
     pub(super) fn mend(&mut self) {
         self.is_ending = true;
         self.network.unblock_all();
@@ -319,7 +322,7 @@ impl World {
             self.nodes[node].slow_until_us = 0;
             self.nodes[node].full_until_us = 0;
             self.nodes[node].clock_ahead_ms = 0;
-            // A repair retries without end on a disk that nothing else writes to.
+            // A repair would retry forever on a failing disk that nothing else writes to.
             if self.nodes[node].shard.is_disk_failing() {
                 self.crash(node);
             }

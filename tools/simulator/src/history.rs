@@ -1,4 +1,5 @@
-//! What is known of one partition: everything that was ever shown as committed, and what its clients were told.
+//! The history of one partition: every batch that was ever exposed as committed, and the acknowledgements
+//! that clients received.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::cleaning::Cleaning;
 use super::client::{first_sequence, sequence_after};
 use super::shard::{Content, StoredBatch};
 
-/// A batch that a producer knows to be committed.
+/// An acknowledged batch, with the times of its creation and its acknowledgement.
 #[derive(Debug, Clone, Copy)]
 pub struct Acknowledged {
     pub(super) invoked_us: u64,
@@ -17,48 +18,47 @@ pub struct Acknowledged {
     pub(super) base_offset: Offset,
 }
 
-/// What is known of one partition.
 #[derive(Debug, Default)]
 pub struct History {
-    /// Everything that a replica has ever shown as committed.
+    /// Every batch that has ever been below a replica's high watermark.
     pub(super) committed: Vec<StoredBatch>,
-    /// In which leader epoch each of them was first shown.
+    /// The leader epoch in which each batch of `committed` was first exposed.
     pub(super) committed_in: Vec<LeaderEpoch>,
-    /// And when, in µs.
+    /// The time at which each batch of `committed` was first exposed.
     pub(super) committed_us: Vec<u64>,
     pub(super) leaders: BTreeMap<LeaderEpoch, (BrokerId, i64)>,
     pub(super) acknowledged: Vec<Acknowledged>,
-    /// The last sequence number of each producer, and its epoch.
+    /// The epoch and last sequence number of each producer.
     pub(super) sequences: BTreeMap<i64, (i16, i32)>,
-    /// Somebody has asked for everything below to be deleted.
+    /// The highest offset that was requested in a DeleteRecords.
     pub(super) deleted_below: Offset,
-    /// Somebody was told that everything below is deleted.
+    /// The highest offset of an acknowledged DeleteRecords.
     pub(super) acknowledged_start: Offset,
-    /// Of each producer, where the last batch lies of which it knows that it is committed.
+    /// The base offset of each producer's last acknowledged batch.
     pub(super) last_acknowledged: BTreeMap<i64, Offset>,
-    /// What compaction may remove, if the topic is compacted.
+    /// Set if the topic is compacted.
     pub(super) cleaning: Option<Cleaning>,
 }
 
 impl History {
-    /// The end of what is committed.
+    /// The end offset of the committed batches.
     pub fn end(&self) -> Offset {
         self.committed.last().map_or(Offset::ZERO, |batch| batch.span.end_offset)
     }
 
-    /// The committed batches from an offset on.
+    /// The committed batches that end after `offset`.
     pub fn from(&self, offset: Offset) -> &[StoredBatch] {
         &self.committed[self.committed.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
-    /// Whether a batch is what was committed where it lies, or what compaction may have left of that.
+    /// Whether `batch` equals the committed batch at its offset, or is a valid compaction of it.
     pub fn has(&self, batch: &StoredBatch) -> bool {
         let known = self.from(batch.span.base_offset).first();
         let may_become = |known| self.cleaning.as_ref().is_some_and(|it| it.may_become(known, Some(batch)));
         known == Some(batch) || known.is_some_and(may_become)
     }
 
-    /// The first batch from `offset` on that a log lacks, or has otherwise.
+    /// The first committed batch from `offset` on that is missing or different in `content`.
     pub fn lacking<'a>(&'a self, content: &Content, offset: Offset) -> Option<&'a StoredBatch> {
         let from = offset.max(content.start());
         let (expected, found) = (self.from(from), content.from(from));
@@ -69,7 +69,8 @@ impl History {
         expected.iter().enumerate().find(lacks).map(|(_, batch)| batch)
     }
 
-    /// The same for a leader: what was committed in earlier epochs. (Who hears late that it led may lack what was committed since; it will not commit anything itself.)
+    /// Like `first_missing`, for the leader of `epoch`, which needs only the batches committed in earlier
+    /// epochs. A broker that learns of its leadership late may lack later ones, but cannot commit anything.
     pub(super) fn lacking_in(&self, epoch: LeaderEpoch, content: &Content) -> Option<&StoredBatch> {
         let first = self.lacking(content, Offset::ZERO)?;
         let from = self.committed.partition_point(|batch| batch.span.base_offset < first.span.base_offset);
@@ -79,10 +80,10 @@ impl History {
 }
 
 impl History {
-    /// Whether a batch continues what its producer has committed (invariant 5 of the cluster: no duplicate, no gap).
+    /// Checks that a batch continues its producer's sequence without a duplicate or a gap.
     pub(super) fn follows(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
-        // Coordinators do not count what they write.
+        // Batches written by coordinators have no sequence numbers.
         if !view.has_producer_id() || view.base_sequence() < 0 {
             return Ok(());
         }

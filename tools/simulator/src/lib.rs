@@ -1,24 +1,28 @@
-//! A whole cluster in one thread and in virtual time: the broker's own controller, replication, coordinators and storage, on simulated disks
-//! and a simulated network, with faults drawn from a seed and invariants checked after every event. A seed replays exactly.
+//! Deterministic simulation of a whole cluster, in one thread and in virtual time.
 //!
-//! | module | owns |
+//! The broker's real controller, replication, coordinators and storage run on simulated disks and a simulated
+//! network. A seed determines all events and faults, so a run replays exactly. Invariants are checked after
+//! every event.
+//!
+//! | module | contents |
 //! |---|---|
-//! | `run` | one run, from its seed to its [`Report`] |
-//! | `settings` | what a run is made of; time-outs |
-//! | `world` | events in the order of virtual time; brokers, clients and network put together |
-//! | `process` | one life of a broker: the real parts, and what connects them |
-//! | `shard` | its partitions: logs and replicas |
-//! | `network`, `message` | connections between brokers, and what goes over them |
-//! | `client` | producers, consumers, members of groups, clients of ZooKeeper, an administrator |
-//! | `faults`, `data_loss` | what goes wrong, and when |
-//! | `oracle`, `history`, `cleaning`, `sharing`, `queues`, `streams`, `transactions`, `znodes`, `checks` | what must hold |
-//! | `tiering` | the bucket, its restore points, and the restore that ends a run |
-//! | `trace`, `random` | what is told of a run; chance |
-//! | [`cli`] | the command line |
+//! | `run` | One run, from its seed to its [`Report`] |
+//! | `settings` | The parameters and timeouts of a run |
+//! | `world` | The event loop that connects brokers, clients and the network |
+//! | `process` | One incarnation of a broker: passes inputs to its shard and handles the shard's events |
+//! | `shard` | A broker's disks, and the simulated host of the engine |
+//! | `network`, `message` | Connections between brokers, and the message types |
+//! | `client` | Producers, consumers, group members, ZooKeeper clients and an admin client |
+//! | `faults`, `data_loss` | Fault injection |
+//! | `oracle`, `history`, `checks` | The invariants of metadata, replication and storage |
+//! | `compaction`, `ownership`, `queues`, `schemas`, `streams`, `transactions`, `znodes` | The invariants of each feature |
+//! | `tiering` | The bucket, its restore points, and the restore that ends a run |
+//! | `trace`, `random` | The trace of a run; the seeded random number generator |
+//! | [`cli`] | The command line |
 
 mod checks;
 mod cleaning;
-#[allow(clippy::disallowed_methods, reason = "it tells how long the runs took")]
+#[allow(clippy::disallowed_methods, reason = "reports the elapsed real time")]
 pub mod cli;
 mod client;
 mod data_loss;

@@ -1,4 +1,4 @@
-//! What goes over the simulated network.
+//! The messages of the simulated network.
 
 use broker_transport::cluster::Purpose;
 use bytes::Bytes;
@@ -14,52 +14,46 @@ use storage::{AbortedTransaction, Offset, TopicIdPartition};
 use super::shard::StoredBatch;
 use crate::queues;
 
-/// Who sends and receives.
+/// The sender or recipient of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Address {
-    /// A broker's process.
     Broker(BrokerId),
-    /// A client, by its number.
+    /// A client, by its index.
     Client(usize),
 }
 
-/// One message.
 #[derive(Debug, Clone)]
 pub enum Message {
-    /// A connection to that broker has been set up.
+    /// A connection to the sender was established.
     Opened {
-        /// Its number.
         connection: u64,
-        /// The longest frame of replication that the broker takes. Bytes.
+        /// The largest replication frame that the sender accepts.
         takes: usize,
-        /// The broker's cluster, or nil.
+        /// The sender's cluster id, or nil.
         cluster_id: uuid::Uuid,
     },
-    /// It is gone.
+    /// The connection with this id was closed.
     Closed(u64),
-    /// Nobody listens where that broker was (`true`), or there is no telling.
+    /// A connection attempt was refused (`true`) or timed out (`false`).
     Unreachable(bool),
     /// Traffic on a link: replication, the metadata quorum, or requests to the active controller.
     Link(LinkMessage),
-    /// Somebody asks something about transactions; the number comes back with the answer.
+    /// An encoded request between brokers, such as one for a transaction coordinator.
     Asked {
-        /// The connection that it goes over.
+        /// The id of the connection that carries the request.
         connection: u64,
-        /// Counts the questions of the broker that asks.
+        /// Unique among the requests of the sending broker.
         number: u64,
-        /// A request of the broker's own making.
         frame: Bytes,
     },
-    /// The answer.
+    /// The response to an `RpcRequest`.
     Answered {
-        /// That of the question.
         number: u64,
-        /// The response.
         frame: Bytes,
     },
-    /// From a client; the number comes back with the answer.
+    /// A client request and its correlation id.
     Request(u64, Request),
-    /// To a client.
+    /// A response to a client and its correlation id.
     Response(u64, Response),
 }
 
@@ -68,98 +62,92 @@ pub enum Message {
 pub struct LinkMessage {
     /// The broker that opened the link.
     pub dialer: BrokerId,
-    /// Counts the links of that one.
+    /// Identifies the link among those of the dialer.
     pub number: u64,
-    /// The connection that the link goes over.
+    /// The id of the connection that carries the link.
     pub connection: u64,
-    /// What is said.
     pub part: LinkPart,
 }
 
-/// What is said on a link.
 #[derive(Debug, Clone)]
 pub enum LinkPart {
-    /// It begins.
+    /// The sender opened the link.
     Opened {
-        /// What the link is for.
         purpose: Purpose,
-        /// The longest frame that the dialer accepts, in bytes.
+        /// The largest replication frame that the dialer accepts.
         takes: usize,
     },
-    /// A frame of the broker's own making.
+    /// A frame encoded by the engine.
     Frame(Bytes),
-    /// It has ended at the other side.
+    /// The sender closed the link.
     Closed,
 }
 
-/// What administrators do.
+/// A command of the admin client.
 #[derive(Debug, Clone)]
 pub enum AdminCommand {
-    /// Creates topics.
     CreateTopics(Vec<NewTopic>),
     /// Sets `min.insync.replicas` of a topic.
     SetMinInsync(String, usize),
-    /// Moves a partition; `None` calls a reassignment off.
+    /// Reassigns a partition. `None` cancels the reassignment.
     Reassign(TopicIdPartition, Option<Vec<BrokerId>>),
-    /// Lets the first replica lead.
+    /// Elects the preferred leader.
     ElectPreferred(TopicIdPartition),
     /// Sets the configs of the share group.
     ConfigureQueue,
     /// Deletes the topic of this name, or creates it as a clone of `t0`.
     ToggleClone(String),
-    /// Restores the cluster to this time.
+    /// Restores the cluster to this time, in ms.
     Restore(i64),
 }
 
-/// What a client asks.
+/// A client request.
 #[derive(Debug, Clone)]
 pub enum Request {
     /// Reads the schema registry's log, or appends to it.
     SchemaLog(protocol::messages::SchemaLogRequest<'static>),
-    /// Who leads what.
     Metadata,
     /// A batch for a partition, acks=all.
     Produce(TopicIdPartition, Bytes),
-    /// Records of a partition from an offset on, from a replica in the leader epoch that the client knows.
+    /// Fetches from an offset. The epoch is the client's current leader epoch.
     Fetch(TopicIdPartition, Offset, LeaderEpoch),
-    /// Where a partition's log begins or ends, from its leader in that epoch.
+    /// ListOffsets, with the client's current leader epoch.
     ListOffset(TopicIdPartition, OffsetSpec, LeaderEpoch),
-    /// Where an epoch ended, from the leader in the other one.
+    /// Requests the end offset of the first epoch. The second is the client's current leader epoch.
     EndOfEpoch(TopicIdPartition, LeaderEpoch, LeaderEpoch),
-    /// Everything below the offset may go.
+    /// Deletes the records below the offset.
     DeleteRecords(TopicIdPartition, Offset),
-    /// A group commits an offset, if it has members in the name of one with its epoch.
+    /// OffsetCommit, with the member id and epoch if the group has members.
     CommitOffset(OffsetOf, i64, Option<(String, i32)>),
-    /// A member of a group is there.
+    /// ConsumerGroupHeartbeat.
     GroupHeartbeat(GroupHeartbeat),
     /// A heartbeat to the streams group in this partition of `__consumer_offsets`.
     StreamsHeartbeat(TopicIdPartition, Box<StreamsGroupHeartbeatRequest<'static>>),
-    /// A member of a classic group wants something.
+    /// A request of the classic group protocol.
     Classic(ClassicRequest),
-    /// The offset that a group has committed.
+    /// OffsetFetch.
     FetchOffset(OffsetOf),
-    /// The same, as soon as no open transaction may change it (KIP-447).
+    /// OffsetFetch that fails while an open transaction may change the offset (KIP-447).
     FetchStableOffset(OffsetOf),
-    /// Records of ended transactions, and others, as [`Request::Fetch`] asks for them.
+    /// Like [`Request::Fetch`], with `read_committed`.
     FetchCommitted(TopicIdPartition, Offset, LeaderEpoch),
-    /// Something that belongs to a transaction.
     Transaction(TransactionRequest),
-    /// An administrator's wish, for the active controller.
+    /// A command for the active controller.
     Admin(AdminCommand),
-    /// Of the share group's member with this number.
+    /// A request of the share group member with this index.
     Queue(usize, queues::Request),
-    /// Something of a client of ZooKeeper; the request's number is that of its connection.
+    /// Traffic from a ZooKeeper client. The correlation id identifies its connection.
     Znodes(ZnodeTraffic),
 }
 
-/// What goes over the connection of a client of ZooKeeper.
+/// Traffic on the connection of a ZooKeeper client.
 #[derive(Debug, Clone)]
 pub enum ZnodeTraffic {
-    /// It is new, and begins with these frames.
+    /// The first frames of a new connection.
     First(Bytes),
     /// Further frames.
     More(Bytes),
-    /// The client has closed it.
+    /// The client closed the connection.
     Closed,
 }
 
@@ -171,219 +159,184 @@ impl Request {
     }
 }
 
-/// What a producer asks that writes in transactions.
+/// A request of a transactional producer.
 #[derive(Debug, Clone)]
 pub enum TransactionRequest {
-    /// Of the transaction's coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn or EndTxn.
+    /// A request to the transaction coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn or
+    /// EndTxn.
     Coordinate {
-        /// Which id.
         transactional_id: String,
-        /// What.
         request: coord::transaction::Request,
     },
     /// A batch for a partition, acks=all.
     Produce {
-        /// Which id.
         transactional_id: String,
-        /// The protocol's version that it speaks (KIP-890).
+        /// The version of the transaction protocol (KIP-890).
         version: i16,
-        /// Where to.
         partition: TopicIdPartition,
-        /// The batch.
         batch: Bytes,
     },
-    /// A group's offset (TxnOffsetCommit).
+    /// TxnOffsetCommit.
     CommitOffset {
-        /// Which id.
         transactional_id: String,
-        /// The protocol's version that it speaks (KIP-890).
+        /// The version of the transaction protocol (KIP-890).
         version: i16,
-        /// The producer.
         producer: Producer,
-        /// What it is the offset of.
         of: OffsetOf,
-        /// The offset.
         offset: i64,
-        /// What is kept with it.
         metadata: String,
     },
 }
 
-/// What ListOffsets is asked for.
+/// The offset that a ListOffsets request looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first offset that consumers may read.
+    /// The log start offset.
     Earliest,
-    /// The end of what is committed.
+    /// The high watermark.
     Latest,
 }
 
-/// What a committed offset belongs to: a group, and a partition of a topic.
+/// The group, topic and partition of a committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OffsetOf {
-    /// The partition of `__consumer_offsets` in which the group lives.
+    /// The group's partition of `__consumer_offsets`.
     pub home: TopicIdPartition,
-    /// The group.
     pub group: String,
-    /// The topic.
     pub topic: String,
-    /// The partition's index.
     pub partition: i32,
 }
 
-/// What a member says to its group's coordinator.
+/// A ConsumerGroupHeartbeat request.
 #[derive(Debug, Clone)]
 pub struct GroupHeartbeat {
-    /// The partition of `__consumer_offsets` in which the group lives.
+    /// The group's partition of `__consumer_offsets`.
     pub home: TopicIdPartition,
-    /// The group.
     pub group: String,
-    /// The member.
     pub member_id: String,
     /// 0 to join, -1 to leave.
     pub member_epoch: i32,
-    /// What it owns, if it says so.
+    /// The owned partitions, if the member reports them.
     pub owned: Option<Vec<TopicIdPartition>>,
-    /// Whether it says what it wants.
+    /// Whether the request includes the subscription and the rebalance timeout.
     pub says_all: bool,
 }
 
-/// What a member of a classic group says to its coordinator.
+/// A request of a classic group member to its coordinator.
 #[derive(Debug, Clone)]
 pub struct ClassicRequest {
-    /// The partition of `__consumer_offsets` in which the group lives.
+    /// The group's partition of `__consumer_offsets`.
     pub home: TopicIdPartition,
-    /// The group.
     pub group: String,
-    /// The member; empty if it has no id yet.
+    /// Empty until the coordinator assigns an id.
     pub member_id: String,
-    /// The generation that it belongs to, as far as it knows.
+    /// The member's generation id, or -1.
     pub generation: i32,
-    /// What it wants.
     pub wish: ClassicWish,
 }
 
-/// What a member of a classic group wants.
 #[derive(Debug, Clone)]
 pub enum ClassicWish {
-    /// To belong to the next generation.
     Join,
-    /// Its assignment; the leader says what each member gets.
+    /// From the group leader, carries the assignment of each member.
     Sync(Vec<(String, Bytes)>),
-    /// To be known to live.
     Heartbeat,
-    /// To be let go.
     Leave,
 }
 
-/// What a member of a classic group hears if nothing is wrong.
+/// A successful response to a `ClassicRequest`.
 #[derive(Debug, Clone)]
 pub enum ClassicAnswer {
-    /// It is to come back with this id.
+    /// The member must rejoin with this id.
     MemberId(String),
-    /// It belongs to a generation.
+    /// The response to JoinGroup.
     Joined(Generation),
-    /// What it gets.
+    /// The response to SyncGroup.
     Assignment(Bytes),
-    /// Nothing has changed, or it may go.
+    /// The response to Heartbeat or LeaveGroup.
     Fine,
 }
 
 /// A generation of a classic group as a member sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Generation {
-    /// Its number.
     pub id: i32,
-    /// The member itself.
     pub member_id: String,
-    /// Who assigns.
+    /// The member id of the group leader.
     pub leader: String,
-    /// All members, if this one leads.
+    /// All member ids in the leader's response, and empty otherwise.
     pub members: Vec<String>,
 }
 
-/// What a client hears.
+/// A response to a client.
 #[derive(Debug, Clone)]
 pub enum Response {
-    /// What the schema registry's log has.
     SchemaLog(protocol::messages::SchemaLogResponse<'static>),
     /// The offsets that a share fetch has acquired.
     Acquired(Vec<i64>),
     /// The number of finished records in each partition of the share group.
     Finished(Vec<(TopicIdPartition, i64)>),
-    /// Who leads what.
     Metadata(ClusterMetadata),
-    /// Where the batch lies, once it is committed.
+    /// The base offset of the committed batch.
     Produced(Result<Offset, ErrorCode>),
     /// Committed batches.
     Fetched(Result<Vec<StoredBatch>, ErrorCode>),
-    /// Batches below the last stable offset, and whose are aborted: producer and first offset.
+    /// Batches below the last stable offset, and the aborted transactions among them.
     FetchedCommitted(Vec<StoredBatch>, Vec<AbortedTransaction>),
-    /// What a transactional producer is from now on.
+    /// The transactional producer's id and epoch after the request.
     Producer(Result<Producer, ErrorCode>),
     /// An open transaction may change the offset.
     Unstable,
-    /// The position is not in the log, which begins here.
+    /// The fetch offset is out of range. Carries the log start offset.
     OutOfRange(Offset),
-    /// An end of the log, and its leader epoch, which may be unknown.
+    /// The requested offset and its leader epoch, which may be unknown.
     OffsetListed(Result<(Offset, LeaderEpoch), ErrorCode>),
-    /// The largest epoch that is not larger than the one asked for, and where it ended; `None` if that one has yet to begin.
+    /// The largest epoch up to the requested one and its end offset, or `None` if the requested epoch has not
+    /// started.
     EpochEnded(Result<Option<(LeaderEpoch, Offset)>, ErrorCode>),
-    /// An offset was committed, or not.
     OffsetCommitted(ErrorCode),
-    /// The member's epoch and what it is to own, if that is news, and the leader epoch of the coordinator that says so.
+    /// The member epoch, the new assignment if any, and the coordinator's leader epoch.
     GroupHeartbeat(Result<(i32, Option<Vec<TopicIdPartition>>), ErrorCode>, LeaderEpoch),
-    /// What a member of a classic group is told, and the leader epoch of the coordinator that says so.
+    /// The response to a classic group member, and the coordinator's leader epoch.
     Classic(Result<ClassicAnswer, ErrorCode>, LeaderEpoch),
     /// The response to a streams heartbeat, and the leader epoch of its coordinator.
     StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse<'static>>, LeaderEpoch),
-    /// Whoever was asked does not coordinate the group, or does so no more.
+    /// The broker is not, or no longer, the coordinator.
     NotCoordinator,
-    /// The committed offset, -1 for none, and the leader epoch of the coordinator that says so.
+    /// The committed offset or -1, and the coordinator's leader epoch.
     Offset(i64, LeaderEpoch),
-    /// What the tree of znodes tells a connection.
+    /// Responses and watch events for a ZooKeeper connection.
     Znodes(Delivery),
-    /// The controller has done it, or there was nothing to do.
+    /// The request succeeded, or there was nothing to do.
     Done,
-    /// The controller did not do it.
     Failed,
 }
 
-/// What clients know of the cluster.
+/// A client's view of the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterMetadata {
     /// The active controller.
     pub controller: BrokerId,
-    /// All partitions in the order of topics.
+    /// All partitions, ordered by topic.
     pub partitions: Vec<PartitionMetadata>,
 }
 
-/// What clients know of a partition.
+/// A client's view of a partition.
 #[derive(Debug, Clone)]
 pub struct PartitionMetadata {
-    /// The topic's name.
     pub topic: String,
-    /// The topic's id, and the index.
     pub id: TopicIdPartition,
-    /// Who leads.
     pub leader: BrokerId,
-    /// In which epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Who has it.
     pub replicas: Vec<BrokerId>,
 }
 
-/// The topic of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The topic of transactional ids.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The config by which topics are compacted.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
-/// Its value then.
 pub const COMPACT: &str = "compact";
 
-/// Whether a topic is the cluster's own.
 pub fn is_internal(topic: &str) -> bool {
     [
         OFFSETS_TOPIC,
@@ -396,20 +349,22 @@ pub fn is_internal(topic: &str) -> bool {
 }
 
 impl ClusterMetadata {
-    /// What is known of a partition.
     pub fn partition(&self, id: TopicIdPartition) -> Option<&PartitionMetadata> {
         self.partitions.iter().find(|partition| partition.id == id)
     }
 
-    /// Whether topics are missing that clients work with: a broker may have heard of some of them only. They ask again then.
+    /// Whether a topic that clients need is missing, because the broker had not applied its creation. Clients
+    /// then request metadata again.
     pub fn lacks_topics(&self) -> bool {
         let has = |topic: &str| self.partitions.iter().any(|partition| partition.topic == topic);
         ![OFFSETS_TOPIC, "t0", "t1"].into_iter().all(has)
     }
 
-    /// Takes newer metadata, but of no partition what is of an earlier epoch than what is known (KIP-320).
+    /// Merges a metadata response, ignoring partitions with an older leader epoch than the cached one
+    /// (KIP-320).
     pub fn update(&mut self, newer: &ClusterMetadata) {
-        // Partitions are never deleted here, so it is older. Taking it would forget their epochs.
+        // These partitions are never deleted, so such a response is stale. Applying it would lose their
+        // epochs.
         if self.partitions.iter().any(|known| newer.partition(known.id).is_none()) {
             return;
         }
@@ -424,7 +379,7 @@ impl ClusterMetadata {
         *self = ClusterMetadata { controller: newer.controller, partitions };
     }
 
-    /// Partitions of topics that are not the cluster's own.
+    /// All partitions except those of internal topics and of the dead-letter topic.
     pub fn data_partitions(&self) -> impl Iterator<Item = &PartitionMetadata> {
         self.partitions.iter().filter(|partition| {
             !is_internal(&partition.topic) && partition.topic != queues::DEAD_LETTER_TOPIC

@@ -1,5 +1,6 @@
-//! Connections between brokers. A connection delivers in order and loses nothing until it breaks; when it does, what was under way is lost from some message on,
-//! and what is not may arrive after the next connection has been set up.
+//! Connections between brokers. A connection delivers in order and without loss until it breaks. Then a
+//! suffix of its in-flight messages is lost, and the others may arrive after the next connection is
+//! established.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +8,12 @@ use coord::types::BrokerId;
 
 use super::random::Random;
 
-/// Where a message between brokers belongs: its connection, and its place there.
+/// Identifies a message between two brokers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The number of the connection between the two.
+    /// The id of the connection.
     pub connection: u64,
-    /// Counts the messages of one direction.
+    /// The message's position within its direction of the connection.
     pub number: u64,
 }
 
@@ -24,11 +25,11 @@ struct Direction {
     last_arrival_us: u64,
 }
 
-/// What is left of a broken connection.
+/// A broken connection that may still deliver messages.
 #[derive(Debug, Clone, Copy)]
 struct Remains {
     connection: u64,
-    /// Messages up to these still arrive, by direction.
+    /// The sequence number of the last message that still arrives, for each direction.
     arrive: [u64; 2],
 }
 
@@ -40,28 +41,26 @@ struct Link {
     remains: Vec<Remains>,
 }
 
-/// What becomes of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
-    /// It arrives then, unless the connection breaks.
+    /// The message arrives at this time in µs, unless the connection breaks.
     Arrives(u64, Place),
     /// There is no connection.
     Lost,
-    /// It cannot get there: the connection will be given up.
+    /// The direction is blocked, so the connection will time out.
     Stuck,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Network {
     links: BTreeMap<(BrokerId, BrokerId), Link>,
-    /// Directions in which nothing gets through.
+    /// The blocked directions, as sender and receiver.
     blocked: BTreeSet<(BrokerId, BrokerId)>,
-    /// A message takes at most so much longer than the shortest time. µs.
+    /// The maximum extra delay of most messages. One in eight may get up to eight times as much.
     jitter_us: u64,
 }
 
-/// The shortest time that a message takes. µs.
+/// The minimum delay of a message.
 const LATENCY_US: u64 = 150;
 
 fn pair(a: BrokerId, b: BrokerId) -> (BrokerId, BrokerId) {
@@ -73,14 +72,12 @@ fn direction(from: BrokerId, to: BrokerId) -> usize {
 }
 
 impl Network {
-    /// A network in which a message takes at most so much longer than the shortest time, as a rule. µs.
     pub fn new(jitter_us: u64) -> Self {
         Network { jitter_us, ..Network::default() }
     }
 
-    /// How long a message takes on its own.
+    /// A random delay for one message, ignoring the messages ahead of it.
     pub fn delay_us(&self, random: &mut Random) -> u64 {
-        // Most are quick, some are not.
         let most = if random.one_in(8) { self.jitter_us * 8 } else { self.jitter_us };
         LATENCY_US + random.below(most + 1)
     }
@@ -89,32 +86,29 @@ impl Network {
         self.blocked.contains(&(from, to))
     }
 
-    /// Lets nothing through from one broker to another.
+    /// Blocks traffic in one direction.
     pub fn block(&mut self, from: BrokerId, to: BrokerId) {
         self.blocked.insert((from, to));
     }
 
-    /// Everything gets through again.
     pub fn unblock(&mut self, from: BrokerId, to: BrokerId) {
         self.blocked.remove(&(from, to));
     }
 
-    /// Everything gets through everywhere.
     pub fn unblock_all(&mut self) {
         self.blocked.clear();
     }
 
-    /// Whether a connection could be set up.
+    /// Whether neither direction is blocked.
     pub fn gets_through(&self, a: BrokerId, b: BrokerId) -> bool {
         !self.is_blocked(a, b) && !self.is_blocked(b, a)
     }
 
-    /// The number of the connection between two brokers, if there is one.
+    /// The id of the current connection between two brokers, if any.
     pub fn connection(&self, a: BrokerId, b: BrokerId) -> Option<u64> {
         self.links.get(&pair(a, b)).filter(|link| link.is_up).map(|link| link.connection)
     }
 
-    /// Sends a message.
     pub fn send(&mut self, from: BrokerId, to: BrokerId, now_us: u64, random: &mut Random) -> Sent {
         let delay_us = self.delay_us(random);
         let is_blocked = self.is_blocked(from, to);
@@ -130,7 +124,7 @@ impl Network {
         Sent::Arrives(way.last_arrival_us, Place { connection: link.connection, number: way.sent })
     }
 
-    /// Whether a message that is due now arrives.
+    /// Records the arrival of a message that is due. Returns false if it was lost with its connection.
     pub fn arrives(&mut self, from: BrokerId, to: BrokerId, place: Place) -> bool {
         let Some(link) = self.links.get_mut(&pair(from, to)) else { return false };
         let direction = direction(from, to);
@@ -142,7 +136,7 @@ impl Network {
         remains.is_some_and(|remains| place.number <= remains.arrive[direction])
     }
 
-    /// The connection breaks; answers with its number, if there was one. What is under way to `dead` is lost.
+    /// Breaks the connection and returns its id, if there was one. In-flight messages to `dead` are lost.
     pub fn disconnect(
         &mut self,
         a: BrokerId,
@@ -152,7 +146,7 @@ impl Network {
     ) -> Option<u64> {
         let (low, high) = pair(a, b);
         let link = self.links.get_mut(&(low, high))?;
-        // Not even what is left of earlier connections reaches a dead process.
+        // Messages of earlier connections do not reach a dead process either.
         for remains in &mut link.remains {
             match dead {
                 Some(dead) if dead == high => remains.arrive[0] = 0,
@@ -177,7 +171,7 @@ impl Network {
         Some(link.connection)
     }
 
-    /// Sets up a connection if nothing is in the way; answers with the number of the new one.
+    /// Establishes a connection and returns its id. Returns `None` if one exists or traffic is blocked.
     pub fn connect(&mut self, a: BrokerId, b: BrokerId) -> Option<u64> {
         if !self.gets_through(a, b) {
             return None;

@@ -1,6 +1,7 @@
-//! Knows everything that anybody was ever told, and says when two things do not go together.
+//! The oracle, which records everything that brokers and clients observe and detects contradictions.
 //!
-//! The first contradiction is kept as the run's [`Violation`]; what is checked where nodes have to be looked at is in [`super::checks`].
+//! The first one becomes the run's [`Violation`]. Checks that need the state of the nodes are in
+//! [`super::checks`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,54 +24,49 @@ use super::znodes::ZnodeHistory;
 /// An invariant that does not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Of which partition; `None` if it concerns the cluster.
+    /// The affected partition, or `None` for the whole cluster.
     pub partition: Option<TopicIdPartition>,
-    /// What is wrong.
     pub text: String,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Oracle {
     histories: BTreeMap<TopicIdPartition, History>,
-    /// The metadata after the last entry that anybody knows to be committed.
+    /// The metadata after the latest entry that any node has reported as committed.
     pub truth: MetadataImage,
     truth_index: u64,
     entries: BTreeMap<u64, (u64, Bytes)>,
     quorum_leaders: BTreeMap<u64, BrokerId>,
-    /// The groups whose members share the partitions, by name.
+    /// The partition owners and offsets of each group with several members, by group id.
     groups: BTreeMap<&'static str, Sharing>,
 
-    /// Set if the other topics are tiered.
+    /// Set if the data topics are tiered.
     pub tiering: Option<super::tiering::Variant>,
-    /// What the catalogs have committed.
+    /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
     /// Set once an accident has lost committed records of internal topics.
     pub judges_only_bucket: bool,
-    /// The idempotent producers that have ended.
+    /// The idempotent producers that have stopped and have no unacknowledged batches.
     pub quiet_producers: BTreeSet<i64>,
-    /// What is known of transactions.
     pub transactions: Transactions,
-    /// What the share group has consumed.
+    /// The deliveries to the share group.
     pub queues: super::queues::Deliveries,
-    /// What the members of the streams group run.
+    /// The tasks that the members of the streams group run.
     pub streams: RunningTasks,
-    /// What is known of the tree of znodes.
     pub znodes: ZnodeHistory,
-    /// What the schema registry has acknowledged.
     pub schemas: super::schemas::SchemaHistory,
     /// The virtual time.
     pub now_us: u64,
-    /// Partitions whose candidates have to be looked at, and from which offset on.
+    /// The partitions whose electable replicas must be checked, with the offset to start from.
     pub due: BTreeMap<TopicIdPartition, Offset>,
-    /// The first thing that was wrong.
+    /// The first violation.
     pub violation: Option<Violation>,
-    /// What has happened, how often: a run in which nothing happens proves nothing.
+    /// Event counters, which show whether a run has exercised anything.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
 impl Oracle {
-    /// Before anything has happened; the quorum's journals begin with an empty image at index 1.
+    /// The metadata log starts with an empty image at index 1.
     pub fn new() -> Self {
         Oracle {
             histories: BTreeMap::new(),
@@ -95,14 +91,14 @@ impl Oracle {
         }
     }
 
-    /// Notes that something is wrong, unless something has been before.
+    /// Records a violation, unless one is already recorded or only the bucket is being checked.
     pub fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
         if !self.judges_only_bucket {
             self.violation.get_or_insert(Violation { partition, text: text.into() });
         }
     }
 
-    /// The same for what must hold also after an accident.
+    /// Like `fail`, for invariants that must hold even after an accident.
     pub fn fail_bucket(&mut self, text: String) {
         self.violation.get_or_insert(Violation { partition: None, text });
     }
@@ -112,7 +108,6 @@ impl Oracle {
         *self.counts.entry(what).or_default() += by;
     }
 
-    /// What is known of a partition.
     pub fn history(&self, id: TopicIdPartition) -> Option<&History> {
         self.histories.get(&id)
     }
@@ -122,21 +117,21 @@ impl Oracle {
         self.tiering.is_some() && !is_internal(&self.truth, id)
     }
 
-    /// The partition that has the tree of znodes.
+    /// The partition that stores the znode tree.
     pub fn znodes_partition(&self) -> Option<TopicIdPartition> {
         Some(TopicIdPartition::new(self.truth.topic(ZNODES_TOPIC)?.id, PartitionId(0)))
     }
 
     // ---- the quorum
 
-    /// A node takes an entry of the quorum's log for committed.
+    /// Checks an entry of the metadata log that a node reports as committed, and applies it if it is new.
     pub fn entry_committed(&mut self, node: BrokerId, entry: &CommittedEntry) {
         let LogPosition { term, index } = entry.position;
         if let Some(known) = self.entries.get(&index) {
             if *known != (term, entry.data.clone()) {
                 self.fail(
                     None,
-                    format!("broker {node} has another metadata entry at index {index} than others"),
+                    format!("broker {node} has a different metadata entry at index {index} than others"),
                 );
             }
             return;
@@ -168,18 +163,18 @@ impl Oracle {
         let leads_out_of_sync = state.leader.is_some() && !state.in_sync_replicas.contains(&state.leader);
         let is_strange = |member: &BrokerId| !state.replicas.contains(member);
         if leads_out_of_sync || state.in_sync_replicas.iter().any(is_strange) {
-            self.fail(Some(id), format!("a state that cannot be: {state:?}"));
+            self.fail(Some(id), format!("invalid partition state: {state:?}"));
         }
     }
 
-    /// A node has replayed everything up to `index`.
+    /// Checks the image of a node that has replayed the metadata log up to `index`.
     pub fn image_at(&mut self, node: BrokerId, index: u64, image: &MetadataImage) {
         if index == self.truth_index && *image != self.truth {
-            self.fail(None, format!("broker {node} has another image at index {index} than others"));
+            self.fail(None, format!("broker {node} has a different image at index {index} than others"));
         }
     }
 
-    /// A node knows a leader of the quorum.
+    /// Checks that a quorum term has only one leader.
     pub fn quorum_leads(&mut self, term: u64, leader: BrokerId) {
         let known = *self.quorum_leaders.entry(term).or_insert(leader);
         if known != leader {
@@ -187,14 +182,15 @@ impl Oracle {
         }
     }
 
-    /// The index of the last entry that anybody knows to be committed.
+    /// The index of the latest entry that any node has reported as committed.
     pub fn truth_index(&self) -> u64 {
         self.truth_index
     }
 
     // ---- partitions
 
-    /// A process leads a partition: alone in its epoch, and with everything that was ever committed.
+    /// Checks that a new leader is the only one of its epoch, and has all records committed in earlier
+    /// epochs.
     pub fn leads(
         &mut self,
         id: TopicIdPartition,
@@ -214,7 +210,8 @@ impl Oracle {
         }
     }
 
-    /// A replica shows everything below `high_watermark`; what is below `from` it has shown before.
+    /// Checks and records the batches that a replica exposes below `high_watermark`. Those below `from` were
+    /// checked earlier.
     pub fn shown(
         &mut self,
         id: TopicIdPartition,
@@ -241,13 +238,13 @@ impl Oracle {
         let shown: Vec<&StoredBatch> =
             content.from(from).iter().filter(|batch| batch.span.end_offset <= high_watermark).collect();
         let shown_end = shown.last().map_or(from.max(content.start()), |batch| batch.span.end_offset);
-        // What a leader knows after a start is that everything below the log's start is committed, and that may lie amid a batch.
+        // After a restart, a leader's high watermark is its log start offset, which may be inside a batch.
         let is_at_a_start = high_watermark <= history.deleted_below;
         let may_have_gaps = is_at_a_start || is_at_local_start || history.cleaning.is_some();
         let is_elsewhere = shown_end != high_watermark && high_watermark > from && !may_have_gaps;
         if high_watermark > content.end() || is_elsewhere {
             problem =
-                Some(format!("broker {node}: high watermark {high_watermark} is not an end of its batches"));
+                Some(format!("broker {node}: high watermark {high_watermark} is not at a batch boundary"));
         }
         let mut added = 0;
         for batch in shown {
@@ -280,7 +277,7 @@ impl Oracle {
                 added += 1;
             } else if !history.has(batch) {
                 problem =
-                    Some(format!("broker {node} shows {:?} where something else was committed", batch.span));
+                    Some(format!("broker {node} exposes {:?} where something else was committed", batch.span));
             }
         }
         self.count("batches committed", added);
@@ -289,7 +286,7 @@ impl Oracle {
         }
     }
 
-    /// A replica has compacted everything below an offset, and this is left.
+    /// Checks the batches that a replica has retained after compacting a prefix of its log.
     pub fn cleaned(&mut self, id: TopicIdPartition, node: BrokerId, left: &Content) {
         self.count("compactions", 1);
         self.due.insert(id, Offset::ZERO);
@@ -300,23 +297,23 @@ impl Oracle {
         let batches = left.from(left.start());
         let lacking = history.cleaning.as_ref().and_then(|cleaning| cleaning.lacking(&expected, batches));
         let problem = match (lacking, without_marker(&expected, batches)) {
-            (Some(batch), _) => format!("compaction removes {:?}, which counts", batch.span),
-            (_, Some(batch)) => format!("compaction removes the end of the transaction of {:?}", batch.span),
+            (Some(batch), _) => format!("compaction removes {:?}, which must be retained", batch.span),
+            (_, Some(batch)) => format!("compaction removes the marker of the transaction of {:?}", batch.span),
             (None, None) => return,
         };
         self.fail(Some(id), format!("broker {node}: {problem}"));
     }
 
-    /// A replica that was damaged holds this below its high watermark.
+    /// Checks the content of a repaired or moved replica below its high watermark.
     pub fn repaired(&mut self, id: TopicIdPartition, node: BrokerId, content: &Content) {
         let Some(history) = self.histories.get(&id) else { return };
         let lacking = history.lacking(content, Offset::ZERO).map(|batch| batch.span);
         if let Some(span) = lacking.filter(|span| span.end_offset <= content.end()) {
-            self.fail(Some(id), format!("broker {node} takes its log for intact, and lacks {span:?}"));
+            self.fail(Some(id), format!("broker {node} considers its log intact, but lacks {span:?}"));
         }
     }
 
-    /// A consumer has received batches; it had read up to `position`.
+    /// Checks the batches that a consumer fetched from `position`.
     pub fn read(&mut self, id: TopicIdPartition, position: Offset, batches: &[StoredBatch]) {
         let history = self.histories.entry(id).or_default();
         let expected = history.from(position);
@@ -338,7 +335,7 @@ impl Oracle {
         }
     }
 
-    /// A reader of ended transactions has received batches, and was told which of them were aborted.
+    /// Checks the batches and aborted transactions that a `read_committed` consumer fetched.
     pub fn read_committed(
         &mut self,
         id: TopicIdPartition,
@@ -353,13 +350,15 @@ impl Oracle {
         }
     }
 
-    /// A replica shows transactions that have ended below its high watermark, up to the first one that has not.
+    /// Checks that a replica's last stable offset is the start of the first open transaction, or else its
+    /// high watermark.
     pub fn stable(&mut self, id: TopicIdPartition, node: BrokerId, offsets: &LogOffsets, content: &Content) {
         let LogOffsets { high_watermark, last_stable_offset, log_start_offset, .. } = *offsets;
         let expected = self.transactions.last_stable_offset(id, high_watermark);
-        // Of a transaction whose first records were deleted a replica that has come later knows what is left, or nothing.
+        // A replica that was added after a transaction's first records were deleted sees only the rest of it,
+        // if any.
         let expected = expected.filter(|offset| *offset >= log_start_offset);
-        // Nor does it know the first records of a transaction that its leader has compacted away.
+        // The same applies if its leader has compacted those records away.
         let has_start = |start| {
             content
                 .from(start)
@@ -376,20 +375,21 @@ impl Oracle {
         }
     }
 
-    /// Up to where records may be deleted: of every producer the last batch that it knows of stays, by which its next ones are recognised.
+    /// The highest offset for DeleteRecords. Each producer's last acknowledged batch must remain, so that its
+    /// next sequence number can be validated.
     pub fn deletable(&self, id: TopicIdPartition) -> Offset {
         let lasts = self.histories.get(&id).and_then(|history| history.last_acknowledged.values().min());
         lasts.copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Somebody asks for everything below an offset to be deleted.
+    /// Records a request to delete the records below `before`.
     pub fn deleting(&mut self, id: TopicIdPartition, before: Offset) {
         let deleted_below = &mut self.histories.entry(id).or_default().deleted_below;
         *deleted_below = before.max(*deleted_below);
         self.count("deletions of records", 1);
     }
 
-    /// Somebody was told that everything below an offset is deleted.
+    /// Records the acknowledged deletion of the records below `before`.
     pub fn deleted(&mut self, id: TopicIdPartition, before: Offset) {
         let start = &mut self.histories.entry(id).or_default().acknowledged_start;
         *start = before.max(*start);
@@ -397,18 +397,19 @@ impl Oracle {
         self.count("deletions acknowledged", 1);
     }
 
-    /// A broker's log begins here.
+    /// Checks that a replica's log start offset has not passed the requested deletions.
     pub fn log_begins(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         if start > deleted_below && !self.is_tiered(id) {
             let text = format!(
-                "broker {node}: the log begins at {start}, and only what is below {deleted_below} may go"
+                "broker {node}: the log begins at {start}, but only records below {deleted_below} may be deleted"
             );
             self.fail(Some(id), text);
         }
     }
 
-    /// A consumer has asked the leader of an epoch where that of its position ended, and takes its position for lost if that is earlier or not known.
+    /// Checks an OffsetForLeaderEpoch response. An unknown epoch, or an end offset below the position, would
+    /// make the consumer detect a truncation.
     pub fn position_validated(
         &mut self,
         id: TopicIdPartition,
@@ -419,25 +420,25 @@ impl Oracle {
         self.count("positions validated", 1);
         if end.is_none_or(|(_, end)| end < position) {
             let text = format!(
-                "a consumer at {position} asks the leader of epoch {leader_epoch} where epoch {epoch} ended, is told {end:?}, and takes records for lost"
+                "a consumer at {position} asks the leader of epoch {leader_epoch} where epoch {epoch} ended, receives {end:?}, and detects a truncation"
             );
             self.fail(Some(id), text);
         }
     }
 
-    /// A consumer is told that its position lies before the log's start.
+    /// Checks that an out-of-range error is explained by a deletion of records.
     pub fn out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         self.count("positions out of range", 1);
         if position >= start || start > deleted_below {
             let text = format!(
-                "a consumer at {position} is told that the log begins at {start}; everything below {deleted_below} may go"
+                "a consumer at {position} is out of range with log start {start}; only records below {deleted_below} may be deleted"
             );
             self.fail(Some(id), text);
         }
     }
 
-    /// A producer has heard that its batch is committed.
+    /// Checks that an acknowledged batch is committed at the offset that its producer received.
     pub fn acknowledged(
         &mut self,
         id: TopicIdPartition,
@@ -465,13 +466,13 @@ impl Oracle {
         }
     }
 
-    // ---- groups whose members share the partitions
+    // ---- partition ownership in groups
 
     fn group(&mut self, group: &'static str) -> &mut Sharing {
         self.groups.entry(group).or_default()
     }
 
-    /// A member owns these from now on, and nothing else.
+    /// Replaces a member's partitions, and checks that no other member owns them.
     pub fn owns(&mut self, group: &'static str, member: usize, partitions: &BTreeSet<TopicIdPartition>) {
         if let Err((id, text)) = self.group(group).owns(member, partitions) {
             self.fail(Some(id), format!("{group}: {text}"));
@@ -483,32 +484,32 @@ impl Oracle {
         self.groups.get(group).map_or(0, Sharing::owned_partitions)
     }
 
-    /// A number that the owner of a partition commits.
+    /// Allocates the next offset for the partition's owner to commit.
     pub fn offset_to_commit(&mut self, group: &'static str, id: TopicIdPartition) -> i64 {
         self.group(group).offset_to_commit(id)
     }
 
-    /// The owner has heard that it is committed.
+    /// Records an acknowledged offset commit of the partition's owner.
     pub fn offset_committed(&mut self, group: &'static str, id: TopicIdPartition, offset: i64) {
         self.group(group).offset_committed(id, offset);
         self.count("offsets committed by owners", 1);
     }
 
-    /// The owner has looked for what is committed.
+    /// Checks the offset that the partition's owner fetched.
     pub fn offset_found(&mut self, group: &'static str, id: TopicIdPartition, found: i64) {
         if let Err(text) = self.group(group).offset_found(id, found) {
             self.fail(Some(id), format!("{group}: {text}"));
         }
     }
 
-    /// A transactor has found how far its input is worked off.
+    /// Checks the input position that a transactor fetched.
     pub fn position_found(&mut self, transactor: u32, asked: usize, found: i64) {
         if let Err(text) = self.transactions.position_found(transactor, asked, found) {
             self.fail(None, text);
         }
     }
 
-    /// A producer has heard that a batch of its transaction lies there.
+    /// Checks and records an acknowledged transactional batch.
     pub fn written_in_transaction(
         &mut self,
         transaction: TransactionId,
@@ -518,12 +519,12 @@ impl Oracle {
         times_us: (u64, u64),
     ) {
         self.acknowledged(id, offset, sequence, times_us);
-        // It can do without what lies before.
+        // A transactional producer does not need its last batch to be retained.
         self.histories.entry(id).or_default().last_acknowledged.remove(&sequence.0);
         self.transactions.written(transaction, id, offset);
     }
 
-    /// A producer has heard how its transaction has ended.
+    /// Checks the outcome of a transaction that was reported to its producer.
     pub fn transaction_ended(&mut self, transaction: TransactionId, is_committed: bool) {
         self.count(if is_committed { "transactions committed" } else { "transactions aborted" }, 1);
         if let Err(text) = self.transactions.told(transaction, is_committed) {
@@ -531,14 +532,15 @@ impl Oracle {
         }
     }
 
-    /// Checks, at the end, that what producers were told of their transactions is so.
+    /// Checks at the end of a run that all batches of each acknowledged commit are committed.
     pub fn check_transactions(&mut self) {
         if let Err((id, text)) = self.transactions.check() {
             self.fail(Some(id), text);
         }
     }
 
-    /// Checks, at the end, that each partition could have taken its batches one by one: whoever began after another had its answer lies after it.
+    /// Checks at the end of a run that each partition is linearizable: a batch sent after another was
+    /// acknowledged has a higher offset.
     pub fn check_linearizable(&mut self) {
         let mut problem = None;
         for (id, history) in &self.histories {
@@ -555,7 +557,7 @@ impl Oracle {
                 if operation.base_offset <= last {
                     problem = Some((
                         *id,
-                        format!("{operation:?} lies before {last}, which was acknowledged earlier"),
+                        format!("{operation:?} precedes {last}, which was acknowledged earlier"),
                     ));
                 }
             }

@@ -1,4 +1,4 @@
-//! The share group: its requests, and what must hold for its deliveries.
+//! The simulated share group: its requests, and the invariants of its deliveries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub const LOCK_MS: u64 = 700;
 /// `share.retry.backoff.ms`
 pub const BACKOFF_MS: u64 = 100;
 
-/// What a member asks.
+/// A request of a share group member.
 #[derive(Debug, Clone)]
 pub enum Request {
     Heartbeat,
@@ -25,7 +25,7 @@ pub enum Request {
     Disconnect,
 }
 
-/// What a leader has done.
+/// An action of a share partition's leader, for the oracle to check.
 #[derive(Debug)]
 pub enum Seen {
     /// The records were locked between `began_us` and now.
@@ -63,20 +63,20 @@ struct Lock {
 struct Record {
     /// By token and delivery count.
     locks: BTreeMap<(i64, i16), Lock>,
-    /// Members and times.
+    /// The member and the time in µs of each release.
     releases: BTreeSet<(usize, u64)>,
     is_accepted: bool,
     confirmed: Option<(LeaderEpoch, u64)>,
 }
 
-/// What has happened to each record.
+/// The delivery history of each record.
 #[derive(Debug, Default)]
 pub struct Deliveries {
     records: BTreeMap<(TopicIdPartition, i64), Record>,
     disconnects: BTreeSet<(usize, u64)>,
 }
 
-/// A broker's timer for so many ms takes at least this many µs, despite the drift of its clock.
+/// A lower bound in µs for a broker's timer of `ms`, allowing for clock drift.
 fn at_least_us(ms: u64) -> u64 {
     ms * 800
 }
@@ -118,7 +118,7 @@ fn is_deliverable(history: &History, offset: i64) -> bool {
 }
 
 impl Oracle {
-    /// Checks what a leader has done.
+    /// Checks and records an action of a leader.
     pub fn queue_event(&mut self, seen: Seen) {
         match seen {
             Seen::Delivered { id, epoch, token, member, acquired, began_us } => {
@@ -135,7 +135,7 @@ impl Oracle {
                                 Lock { epoch, member, began_us },
                                 self.now_us,
                             ),
-                            false => Err("is delivered, but is no committed record"),
+                            false => Err("is delivered, but is not a committed record"),
                         };
                     if let Err(text) = outcome {
                         self.fail(Some(id), format!("offset {offset} {text}"));

@@ -1,11 +1,10 @@
-//! Chance, from a seed.
+//! A seeded pseudorandom number generator.
 
-/// SplitMix64: seeds next to each other give unrelated sequences.
+/// SplitMix64. Adjacent seeds give unrelated sequences.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of a seed.
     pub fn new(seed: u64) -> Self {
         Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x2545_f491_4f6c_dd1d)
     }
@@ -19,22 +18,22 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// One of the numbers from 0 to `limit - 1`.
+    /// A number in `0..limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.bits() % limit.max(1)
     }
 
-    /// One of the numbers from `least` to `most`.
+    /// A number in `min..=max`.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
     }
 
-    /// True once in so many times.
+    /// Returns true with probability `1 / n`.
     pub fn one_in(&mut self, chances: u64) -> bool {
         self.below(chances) == 0
     }
 
-    /// One of the elements; `None` of an empty list.
+    /// A random element, or `None` if the list is empty.
     pub fn pick<'a, T>(&mut self, list: &'a [T]) -> Option<&'a T> {
         list.get(self.below(list.len() as u64) as usize)
     }

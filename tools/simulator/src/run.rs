@@ -1,4 +1,4 @@
-//! One run from its seed to its verdict.
+//! One simulation run, from its seed to its report.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,31 +10,30 @@ use super::settings::{self, Settings};
 use super::trace::Trace;
 use super::world::World;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
-    /// The first thing that was wrong, if anything was.
+    /// The first violation, if any.
     pub violation: Option<Violation>,
-    /// Everything that happened, in one number.
+    /// A hash of all events, for comparing runs.
     pub hash: u64,
-    /// How long it took in virtual time. µs.
+    /// The duration in virtual time.
     pub simulated_us: u64,
-    /// Events that happened.
+    /// The number of events processed.
     pub events: u64,
-    /// What happened, how often.
+    /// Event counters by name.
     pub counts: BTreeMap<&'static str, u64>,
-    /// What is told of it, if that was wanted.
+    /// Has lines only if tracing was enabled.
     pub trace: Trace,
-    /// Names of partitions, for those who read.
+    /// The display name of each partition.
     pub names: BTreeMap<TopicIdPartition, String>,
 }
 
-/// Runs a seed: a time with faults, a time without, and a look at what is left.
+/// Runs a seed: a phase with faults, a phase without, and the final checks.
 pub fn run(seed: u64, settings: Settings) -> Report {
     let mut world = World::new(seed, settings);
-    // A broken assertion is a finding as any other, and wants the same report.
+    // A failed assertion is reported like any other violation.
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.drive())) {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -76,7 +75,7 @@ impl World {
         }
     }
 
-    /// Lets everything come to rest, and checks what must hold then.
+    /// Ends the faults, waits for the cluster to converge, and runs the final checks.
     fn settle(&mut self) {
         self.mend();
         if self.awaits_restore() {
@@ -114,7 +113,8 @@ impl World {
         self.check_replicas_of_znodes();
     }
 
-    /// Runs until nothing is `amiss`, which is asked at intervals from `from_us` on.
+    /// Runs until `problem` returns `None`, polling it every `interval_us` from `from_us` on. A timeout is a
+    /// violation.
     pub(super) fn run_until(
         &mut self,
         from_us: u64,

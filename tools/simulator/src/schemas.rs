@@ -1,20 +1,21 @@
-//! The invariants of the schema registry: an acknowledged id never changes its meaning, and disappears only by a hard delete.
+//! The invariants of the schema registry: an acknowledged id never changes its meaning, and disappears only
+//! by a hard delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemas::registry::{Record, State};
 
-/// What all copies of the registry have shown.
+/// The schema ids that any copy of the registry has observed.
 #[derive(Debug, Default)]
 pub struct SchemaHistory {
     /// The text of each id, and when it was first seen in µs.
     seen: BTreeMap<i32, (String, u64)>,
-    /// Ids of which a hard delete was requested.
+    /// The ids for which a hard delete was requested.
     removable: BTreeSet<i32>,
 }
 
 impl SchemaHistory {
-    /// Records that were decided on `state` are sent.
+    /// Records the hard deletes in a request that was decided on `state`.
     pub fn requested(&mut self, state: &State, records: &[Record]) {
         for record in records {
             if let Record::Remove(subject, number) = record {
@@ -28,7 +29,8 @@ impl SchemaHistory {
         }
     }
 
-    /// A copy has reached the end of the log. It must have all that was seen before `proven_us`.
+    /// Checks a copy that has reached the log end. It must have every id that was seen before
+    /// `current_as_of_us`.
     pub fn observe(&mut self, state: &State, proven_us: u64, now_us: u64) -> Result<(), String> {
         for version in state.with_prefix("") {
             let (text, _) =

@@ -1,4 +1,4 @@
-//! What a run is made of.
+//! The parameters and timeouts of a run.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// Four seeds in a row have the same, so that it meets each number of brokers.
+    /// Four consecutive seeds share a workload, so that it runs with each cluster size.
     pub(super) fn of_seed(seed: u64) -> Self {
         [Workload::Groups, Workload::Transactions, Workload::Znodes, Workload::Queues]
             [(seed / 4 % 4) as usize]
@@ -40,26 +40,26 @@ impl Workload {
         }
     }
 
-    /// Whether the cluster's own topics are compacted.
+    /// Whether the internal topics are compacted.
     pub(super) fn compacts(self) -> bool {
         self != Workload::Groups
     }
 }
 
-/// What a run is made of, besides its seed.
+/// The parameters of a run, other than its seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// Brokers; the first three of them are controllers, the others learn.
+    /// The number of brokers. The first three are quorum voters, and the others are observers.
     pub brokers: i32,
-    /// Events before the faults end.
+    /// The number of events before the faults end.
     pub steps: u64,
-    /// The rule that is left out, for tests of the test.
+    /// The planted bug, if any, which verifies that the checks detect errors.
     pub planted: Planted,
-    /// Whether every topic allows unclean elections: data must get lost, and the checks must say so.
+    /// Whether every topic allows unclean elections, which lose data that the checks must report.
     pub allows_unclean_election: bool,
-    /// If it is not said, the seed decides.
+    /// If `None`, the seed selects the workload.
     pub workload: Option<Workload>,
-    /// Whether the trace has lines.
+    /// Whether the trace records lines in addition to its hash.
     pub traces: bool,
 }
 
@@ -77,19 +77,20 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// With a rule left out.
+    /// Plants `bug`, and selects the workload that exercises it.
     pub fn with_planted(self, bug: coord::planted::PlantedBug) -> Self {
         let planted = Planted::bug(bug);
-        // What the controller does then is what a topic can ask for.
+        // This bug is planted through a topic config.
         let allows_unclean_election = bug == coord::planted::PlantedBug::UncleanElection;
         let workload = Some(Workload::that_meets(bug));
         Settings { planted, allows_unclean_election, workload, ..self }
     }
 }
 
-/// Controllers among the brokers, at most.
+/// The maximum number of brokers that are also controllers.
 pub const CONTROLLERS: i32 = 3;
-/// How often a broker checks its wall clock and whether log maintenance is due. Virtual microseconds, like everything that ends with `_us`.
+/// How often a broker checks its wall clock and whether log maintenance is due. Virtual microseconds, like
+/// everything that ends with `_us`.
 pub const TICK_US: u64 = 100_000;
 /// `controller.quorum.election.timeout.ms`
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);
@@ -109,27 +110,28 @@ pub const SLOW_REPLICA_MS: i64 = 200;
 pub const REJOIN_AFTER_MS: i64 = 300;
 /// See [`coord::replica::ReplicaConfig`].
 pub const ALTER_RETRY_MS: i64 = 150;
-/// Between two looks of a broker after its logs.
+/// The interval of log maintenance.
 pub const MAINTENANCE_MS: i64 = 500;
 /// The size of `metadata.log` from which a node takes snapshots.
 pub const SNAPSHOT_BYTES: u64 = 6 << 10;
-/// After so much virtual time without faults everything must be well.
+/// The cluster must converge within this time after the faults have ended.
 pub const HEALING_US: u64 = 60_000_000;
-/// `group.consumer.session.timeout.ms`, and the session time-out of classic members.
+/// `group.consumer.session.timeout.ms`, and the session timeout of the other group types.
 pub const GROUP_SESSION_MS: i32 = 1_500;
 /// The minimum time between two assignments of a group.
 pub const ASSIGNMENT_INTERVAL_MS: i32 = 100;
 /// `group.initial.rebalance.delay.ms`
 pub const INITIAL_REBALANCE_DELAY_MS: i32 = 200;
-/// Within this time classic members have to join again. Longer than a session, so that nobody is passed over who may still be an owner.
+/// The time that classic members have to rejoin. Longer than a session, so that no member is removed while it
+/// may still own partitions.
 pub const REBALANCE_TIMEOUT_MS: i32 = 3_000;
-/// More brokers there are never.
+/// An upper bound on the number of brokers.
 pub const BROKERS_MAX: i64 = 8;
 /// `transaction.max.timeout.ms`
 pub const TRANSACTION_MAX_TIMEOUT_MS: i32 = 10_000;
 /// `transaction.remove.expired.transaction.cleanup.interval.ms`
 pub const EXPIRATION_CHECK_MS: i64 = 3_000;
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 pub const REQUEST_TIMEOUT_US: u64 = 600_000;
 /// `zookeeper_tick_ms`
 pub const ZOOKEEPER_TICK_MS: i32 = 200;

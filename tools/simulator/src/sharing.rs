@@ -1,21 +1,21 @@
-//! What is known of a group whose members share the data partitions: who owns what, and what owners have committed.
+//! The invariants of a group: each partition has at most one owner, and committed offsets are not lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::TopicIdPartition;
 
-/// The offset of one partition that the members of a group commit, each as its owner.
+/// The offset commits of one partition's successive owners.
 #[derive(Debug, Default)]
 struct Committed {
-    /// The last number that somebody took to commit it.
+    /// The last offset that was allocated for a commit.
     last: i64,
-    /// The last one whose commit was acknowledged.
+    /// The last offset that was acknowledged or fetched.
     acknowledged: Option<i64>,
-    /// Those of whose commit nobody knows what became of it.
+    /// Commits with an unknown outcome.
     unknown: BTreeSet<i64>,
 }
 
-/// See the module.
+/// The partition owners and committed offsets of one group.
 #[derive(Debug, Default)]
 pub struct Sharing {
     owners: BTreeMap<TopicIdPartition, usize>,
@@ -23,7 +23,7 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// A member owns these from now on, and nothing else; an error if somebody else owns one of them.
+    /// Replaces a member's partitions. Fails if another member owns one of them.
     pub fn owns(
         &mut self,
         member: usize,
@@ -44,7 +44,7 @@ impl Sharing {
         self.owners.len()
     }
 
-    /// A number that the owner of a partition commits.
+    /// Allocates the next offset for the partition's owner to commit.
     pub fn offset_to_commit(&mut self, id: TopicIdPartition) -> i64 {
         let committed = self.offsets.entry(id).or_default();
         committed.last += 1;
@@ -52,23 +52,23 @@ impl Sharing {
         committed.last
     }
 
-    /// The owner has heard that it is committed.
+    /// Records an acknowledged commit.
     pub fn offset_committed(&mut self, id: TopicIdPartition, offset: i64) {
         let committed = self.offsets.entry(id).or_default();
         committed.unknown.remove(&offset);
         committed.acknowledged = Some(offset);
     }
 
-    /// The owner has looked for what is committed; an error if that cannot be.
+    /// Checks that a fetched offset is the last acknowledged one, or one with an unknown outcome.
     pub fn offset_found(&mut self, id: TopicIdPartition, found: i64) -> Result<(), String> {
         let committed = self.offsets.entry(id).or_default();
         if committed.unknown.remove(&found) {
-            // What somebody has been told stays.
+            // An offset that has been fetched must not be lost.
             committed.acknowledged = Some(found);
         }
         if found == committed.acknowledged.unwrap_or(-1) {
             return Ok(());
         }
-        Err(format!("its owner finds the committed offset {found}, and knows {committed:?}"))
+        Err(format!("its owner finds the committed offset {found}, which contradicts {committed:?}"))
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The application id.
 pub const GROUP: &str = "streams";
-/// Each subtopology reads one of these topics, is named after it, and uses it as its changelog, like a source table.
+/// Each subtopology reads one of these topics, is named after it, and uses it as its changelog, like a source
+/// table.
 pub const TOPICS: [&str; 2] = ["t0", "t1"];
 /// The process of each member.
 pub const PROCESSES: [&str; 3] = ["p0", "p0", "p1"];
@@ -15,13 +16,13 @@ pub type Task = (String, i32);
 /// The tasks of one member.
 #[derive(Debug, Clone, Default)]
 pub struct Tasks {
-    /// Those that it processes.
+    /// The tasks that the member processes.
     pub active: BTreeSet<Task>,
-    /// Those whose state it replicates.
+    /// The tasks whose state the member replicates.
     pub standby: BTreeSet<Task>,
 }
 
-/// The tasks that each member runs. That an active task has one owner is checked like the ownership of its partition.
+/// The tasks that each member runs. Exclusive ownership of an active task is checked through its partition.
 #[derive(Debug, Default)]
 pub struct RunningTasks(BTreeMap<usize, Tasks>);
 

@@ -1,4 +1,4 @@
-//! What happened: a hash of every step, by which two runs are compared, and on demand lines that a person can read.
+//! The trace of a run: a hash of all steps for comparing runs, and optionally human-readable lines.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use storage::TopicIdPartition;
 #[derive(Debug, Clone)]
 pub struct Line {
     at_us: u64,
-    /// Of which partition the line tells; `None` of the cluster.
+    /// The partition that the line concerns, or `None` for the cluster.
     partition: Option<TopicIdPartition>,
     text: String,
 }
@@ -20,22 +20,21 @@ impl fmt::Display for Line {
     }
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Trace {
     hash: u64,
-    /// The virtual time, for lines.
+    /// The virtual time with which lines are stamped.
     pub now_us: u64,
     lines: Option<Vec<Line>>,
 }
 
 impl Trace {
-    /// With lines, or with the hash alone.
+    /// Unless `keeps_lines` is set, only the hash is computed.
     pub fn new(keeps_lines: bool) -> Self {
         Trace { hash: 0, now_us: 0, lines: keeps_lines.then(Vec::new) }
     }
 
-    /// Takes a number into the hash.
+    /// Mixes a number into the hash.
     pub fn mix(&mut self, number: u64) {
         self.hash = (self.hash.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
@@ -45,12 +44,12 @@ impl Trace {
         self.hash
     }
 
-    /// Notes something about the cluster.
+    /// Adds a line about the cluster.
     pub fn note(&mut self, text: impl FnOnce() -> String) {
         self.push(None, text);
     }
 
-    /// Notes something about one partition.
+    /// Adds a line about one partition.
     pub fn note_partition(&mut self, partition: TopicIdPartition, text: impl FnOnce() -> String) {
         self.push(Some(partition), text);
     }
@@ -61,12 +60,11 @@ impl Trace {
         }
     }
 
-    /// All lines.
     pub fn lines(&self) -> &[Line] {
         self.lines.as_deref().unwrap_or_default()
     }
 
-    /// The last lines that tell of a partition or of the cluster.
+    /// The last `count` lines about `partition` or the cluster. With `None`, all lines qualify.
     pub fn last_of(&self, partition: Option<TopicIdPartition>, count: usize) -> Vec<&Line> {
         let concerns = |line: &&Line| match partition {
             Some(_) => line.partition == partition || line.partition.is_none(),

@@ -1,7 +1,8 @@
-//! What is known of transactions: what the logs say of them, what their producers were told, and whether that goes together.
+//! The invariants of transactions: the logs must agree with each other and with the responses that producers
+//! received.
 //!
-//! Everything follows from what replicas show as committed. A transaction is known by what its records say of it, so that it is noticed when it is torn, or when two
-//! become one.
+//! The state is derived from the batches that replicas expose as committed. Each record identifies its
+//! transaction, so that torn and merged transactions are detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,39 +17,38 @@ use storage::{AbortedTransaction, Offset, TopicIdPartition};
 
 use super::shard::StoredBatch;
 
-/// Groups of transactors have this name, and their number behind it.
+/// The group id of a transactor is this prefix followed by its index.
 pub const GROUPS: &str = "copiers-";
 
-/// One transaction: who writes it, and how many it has begun before.
+/// Identifies one transaction within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionId {
-    /// The client.
+    /// The client's index.
     pub transactor: u32,
-    /// Its process.
+    /// The client's instance.
     pub instance: u32,
-    /// Counts its transactions.
+    /// The transaction's sequence number within the instance.
     pub number: u32,
 }
 
-/// What belongs together: records that were made of input from one offset to another, and the group's offset that says so.
+/// The unit of work of a transaction: a range of input offsets. Its output records and its offset commit all
+/// carry this value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Work {
-    /// By whom.
     pub transaction: TransactionId,
-    /// The first offset of the input that it is made of.
+    /// The first input offset.
     pub from: i64,
-    /// The first one that it is not made of.
+    /// The exclusive end of the input range.
     pub to: i64,
 }
 
 impl Work {
-    /// As the value of a record, or what is kept with an offset.
+    /// Encodes the work as a record value or as offset metadata.
     pub fn encode(&self) -> String {
         let TransactionId { transactor, instance, number } = self.transaction;
         format!("{transactor}/{instance}/{number} {}..{}", self.from, self.to)
     }
 
-    /// Reads what was written.
     pub fn decode(text: &str) -> Option<Self> {
         let (id, input) = text.split_once(' ')?;
         let mut numbers = id.split('/').map(|number| number.parse().ok());
@@ -58,7 +58,7 @@ impl Work {
         Some(Work { transaction, from: from.parse().ok()?, to: to.parse().ok()? })
     }
 
-    /// What the first record of a batch says, or what is kept with the offset that it commits (then true).
+    /// Decodes the work from a batch's first record. The flag is true if that record is an offset commit.
     pub fn of(batch: &StoredBatch) -> Option<(Self, bool)> {
         let view = batch.view();
         let record = RecordIter::new(&view, view.payload()).next()?.ok()?;
@@ -73,50 +73,48 @@ impl Work {
     }
 }
 
-/// A transaction that a partition has records of, and no marker.
+/// A transaction that has records in a partition but no marker yet.
 #[derive(Debug)]
 struct Open {
     start: Offset,
     producer: Producer,
     end: Offset,
     work: Work,
-    /// Whether it commits the group's offset here.
+    /// Whether the transaction commits the group's offset in this partition.
     has_offset: bool,
     batches: Vec<Offset>,
 }
 
-/// Transactions of one partition.
 #[derive(Debug, Default)]
 struct OfPartition {
     /// By producer id.
     open: BTreeMap<i64, Open>,
-    /// For each end of a batch, the last stable offset of a log that is committed up to there.
+    /// The end offset of each batch, and the last stable offset at that high watermark.
     stable: Vec<(Offset, Offset)>,
-    /// Which batches of transactions were committed, and which aborted.
+    /// Whether each transactional batch was committed or aborted, by base offset.
     outcomes: BTreeMap<Offset, bool>,
 }
 
-/// What is known of one transaction.
 #[derive(Debug, Default)]
 struct Fate {
-    /// What markers say.
+    /// The outcome according to the markers.
     is_committed: Option<bool>,
-    /// What its producer was told.
+    /// The outcome that was reported to the producer.
     told: Option<bool>,
-    /// Where its batches lie, as its producer was told.
+    /// The partitions and base offsets of the acknowledged batches.
     written: Vec<(TopicIdPartition, Offset)>,
 }
 
-/// What is known of one transactor.
 #[derive(Debug)]
 struct OfTransactor {
-    /// How far its input is worked off, with everything that this was before.
+    /// The history of the committed input position, oldest first.
     done: Vec<i64>,
-    /// From where else it may go on, because somebody has set its group back and it may not know.
+    /// Other valid positions to continue from, because the transactor may be unaware that its group was
+    /// rewound.
     alternatives: BTreeSet<i64>,
-    /// Where its input has been found to begin.
+    /// The log start offsets that the transactor has seen for its input.
     beginnings: BTreeSet<i64>,
-    /// The latest producer that it has heard to be: nothing of an earlier one is committed any more.
+    /// The latest producer id and epoch that InitProducerId returned. Earlier ones must not commit any more.
     begun: Option<Producer>,
 }
 
@@ -133,11 +131,11 @@ impl Default for OfTransactor {
 
 impl OfTransactor {
     fn done(&self) -> i64 {
-        *self.done.last().expect("it begins with one")
+        *self.done.last().expect("the history is never empty")
     }
 }
 
-/// See the module.
+/// The oracle's model of all transactions.
 #[derive(Debug, Default)]
 pub struct Transactions {
     partitions: BTreeMap<TopicIdPartition, OfPartition>,
@@ -148,7 +146,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Somebody shows another batch of a partition as committed.
+    /// Checks and records the next committed batch of a partition.
     pub fn committed(&mut self, id: TopicIdPartition, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         let partition = self.partitions.entry(id).or_default();
@@ -161,7 +159,7 @@ impl Transactions {
                 result = self.ended(&open, marker);
             }
         } else if view.is_transactional() {
-            let (work, has_offset) = Work::of(batch).ok_or("a transaction of nobody")?;
+            let (work, has_offset) = Work::of(batch).ok_or("a transactional batch of no known transaction")?;
             let base_offset = batch.span.base_offset;
             let open = partition.open.entry(producer.id).or_insert_with(|| Open {
                 start: base_offset,
@@ -175,7 +173,7 @@ impl Transactions {
             open.end = batch.span.end_offset;
             open.has_offset |= has_offset;
             if (open.producer, open.work) != (producer, work) {
-                result = Err(format!("{work:?} of {producer:?} is taken for a part of {open:?}"));
+                result = Err(format!("{work:?} of {producer:?} is merged into {open:?}"));
             }
         } else if !view.has_producer_id() {
             self.set_back(id, batch);
@@ -187,7 +185,7 @@ impl Transactions {
         result
     }
 
-    /// A batch of `__transaction_state` is committed.
+    /// Checks a committed batch of `__transaction_state`.
     pub fn states_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
@@ -200,7 +198,8 @@ impl Transactions {
                     "{transactional_id} has the epoch that is reserved for markers: {now:?}"
                 ));
             }
-            // Nothing is lost here, so no partition gets ahead of the coordinator, which would make that retire the producer id.
+            // The simulation loses no committed data, so no partition gets ahead of the coordinator, which
+            // would then retire the producer id.
             if let Some(before) = self.states.insert(transactional_id, now.clone())
                 && before.state.prepared().is_some()
                 && now.state.prepared().is_some()
@@ -212,7 +211,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// Coordinators of groups have written this. A transactor's group may have committed an offset outside of transactions: it takes the place of those of open ones.
+    /// Applies the non-transactional offset commits of transactors' groups in a batch. They override the
+    /// offsets of open transactions.
     fn set_back(&mut self, id: TopicIdPartition, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
@@ -234,9 +234,9 @@ impl Transactions {
         }
     }
 
-    /// A marker has ended a transaction in one of its partitions.
+    /// Checks a marker that ends a transaction in one of its partitions.
     fn ended(&mut self, open: &Open, marker: EndTxnMarker) -> Result<(), String> {
-        // A restore has written its markers before any producer began, however late they are shown.
+        // A restore writes its markers before any producer initializes, even if they are exposed later.
         let (is_committed, is_restored) = (marker.committed, marker.coordinator_epoch == i32::MAX);
         let Work { transaction, from, to } = open.work;
         let fate = self.fates.entry(transaction).or_default();
@@ -245,7 +245,7 @@ impl Transactions {
             return Err(format!("{:?} is committed in one partition, and aborted in another", open.work));
         }
         if fate.told.is_some_and(|told| told != is_committed) {
-            return Err(format!("{:?} has another outcome than its producer was told", open.work));
+            return Err(format!("{:?} has a different outcome than its producer received", open.work));
         }
         if !is_committed {
             return Ok(());
@@ -262,7 +262,7 @@ impl Transactions {
             let skips = from > done && transactor.beginnings.contains(&from);
             if from != done && !skips && !transactor.alternatives.contains(&from) {
                 return Err(format!(
-                    "{:?} is committed, and its input was worked off up to {done}",
+                    "{:?} is committed, but its input was processed up to {done}",
                     open.work
                 ));
             }
@@ -272,7 +272,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Whether the batch has records that are outside of transactions, or committed.
+    /// Whether the batch is non-transactional or belongs to a committed transaction.
     pub fn counts(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
         !batch.view().is_transactional()
             || self
@@ -281,26 +281,28 @@ impl Transactions {
                 .is_some_and(|partition| partition.outcomes.get(&batch.span.base_offset) == Some(&true))
     }
 
-    /// In a restored cluster: where the transactors of the lost one found their inputs to begin.
+    /// Copies the input start offsets from the model of the lost cluster to that of the restored one.
     pub fn inherit_inputs(&mut self, old: &Transactions) {
         for (number, transactor) in &old.transactors {
             self.transactors.entry(*number).or_default().beginnings = transactor.beginnings.clone();
         }
     }
 
-    /// A restore writes no marker for a transaction whose records are all deleted.
+    /// Drops the open transactions whose records are all deleted, because a restore writes no markers for
+    /// them.
     pub fn forget_deleted(&mut self, id: TopicIdPartition, start: Offset) {
         self.partitions.entry(id).or_default().open.retain(|_, open| open.end > start);
     }
 
-    /// The last stable offset of a replica with this high watermark; none if that is no end of a batch.
+    /// The expected last stable offset at this high watermark, or `None` if that is not a batch boundary.
     pub fn last_stable_offset(&self, id: TopicIdPartition, high_watermark: Offset) -> Option<Offset> {
         let stable = &self.partitions.get(&id)?.stable;
         let at = stable.binary_search_by_key(&high_watermark, |(end, _)| *end).ok()?;
         Some(stable[at].1)
     }
 
-    /// Which batches a reader of committed records takes for such; `filter` is what it leaves out.
+    /// Checks that a `read_committed` client, given `aborted`, filters exactly the aborted batches and gets
+    /// none of an open transaction.
     pub fn delivered(
         &self,
         id: TopicIdPartition,
@@ -322,9 +324,9 @@ impl Transactions {
             let outcome = outcomes.and_then(|outcomes| outcomes.get(&batch.span.base_offset));
             let counts = !is_of_transaction || outcome == Some(&true);
             if is_left_out == counts || is_of_transaction && outcome.is_none() {
-                let what = if is_left_out { "leaves out" } else { "delivers" };
+                let what = if is_left_out { "skips" } else { "delivers" };
                 return Err(format!(
-                    "a reader {what} {:?} of producer {}, whose transaction was committed: {outcome:?}; it was told of {aborted:?}",
+                    "a reader {what} {:?} of producer {}, whose transaction was committed: {outcome:?}; the response listed {aborted:?}",
                     batch.span,
                     view.producer_id()
                 ));
@@ -333,59 +335,59 @@ impl Transactions {
         Ok(())
     }
 
-    /// A transactor has heard what it is from now on, because it begins or begins anew.
+    /// Records the producer id and epoch that InitProducerId returned to a transactor.
     pub fn begun(&mut self, transactor: u32, producer: Producer) {
         let begun = &mut self.transactors.entry(transactor).or_default().begun;
         *begun = (*begun).max(Some(producer));
     }
 
-    /// What there was to know of how far a transactor's input is worked off; for [`Transactions::position_found`].
+    /// The current length of a transactor's position history, for [`Transactions::check_position`].
     pub fn position_asked(&mut self, transactor: u32) -> usize {
         self.transactors.entry(transactor).or_default().done.len()
     }
 
-    /// A transactor has found how far its input is worked off, and may write.
+    /// Checks that a fetched input position was current at some time since the request was sent.
     pub fn position_found(&mut self, transactor: u32, asked: usize, found: i64) -> Result<(), String> {
         let done = &self.transactors.entry(transactor).or_default().done;
         match done[asked - 1..].contains(&found) {
             true => Ok(()),
             false => Err(format!(
-                "copier {transactor} finds {found} as the committed offset; it was {:?} since it asked",
+                "copier {transactor} finds {found} as the committed offset; it was {:?} since the request",
                 &done[asked - 1..]
             )),
         }
     }
 
-    /// A transactor has found that its input begins here.
+    /// Records the log start offset that a transactor has seen for its input.
     pub fn input_begins(&mut self, transactor: u32, at: i64) {
         self.transactors.entry(transactor).or_default().beginnings.insert(at);
     }
 
-    /// A producer was told that a batch of its transaction lies there.
+    /// Records an acknowledged batch of a transaction.
     pub fn written(&mut self, transaction: TransactionId, id: TopicIdPartition, offset: Offset) {
         self.fates.entry(transaction).or_default().written.push((id, offset));
     }
 
-    /// A producer was told how its transaction has ended.
+    /// Records the outcome that was reported to a producer, and checks it against the markers.
     pub fn told(&mut self, transaction: TransactionId, is_committed: bool) -> Result<(), String> {
         let fate = self.fates.entry(transaction).or_default();
         fate.told = Some(is_committed);
         match fate.is_committed {
             Some(known) if known != is_committed => {
-                Err(format!("{transaction:?} has another outcome than its producer is told"))
+                Err(format!("{transaction:?} has a different outcome than its producer received"))
             }
             _ => Ok(()),
         }
     }
 
-    /// What is wrong at the end, when nothing is under way any more.
+    /// Checks at the end of a run that all batches of each acknowledged commit are committed.
     pub fn check(&self) -> Result<(), (TopicIdPartition, String)> {
         for (transaction, fate) in self.fates.iter().filter(|(_, fate)| fate.told == Some(true)) {
             for (id, offset) in &fate.written {
                 let outcome = self.partitions.get(id).and_then(|partition| partition.outcomes.get(offset));
                 if outcome != Some(&true) {
                     let text = format!(
-                        "{transaction:?} was committed, and what it has written at {offset} was not: {outcome:?}"
+                        "{transaction:?} was committed, but its batch at {offset} was not: {outcome:?}"
                     );
                     return Err((*id, text));
                 }

@@ -1,5 +1,5 @@
-//! Brokers with their disks, clients, the network between them, and the virtual time in which everything happens: one event after the other, in an order that
-//! follows from the seed.
+//! The discrete-event loop that connects brokers, clients and the network. Events run one at a time in
+//! virtual time, in an order that the seed determines.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,30 +22,30 @@ use super::streams::PROCESSES;
 use super::tiering::{Predecessor, SimBucket, Snapshot, Variant};
 use super::trace::Trace;
 
-/// Something that happens at a moment.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A message between brokers arrives.
     Between { from: BrokerId, to: BrokerId, place: Place, message: Message },
-    /// A message arrives at the life of a process that it was meant for, from a client or from the process itself.
+    /// A client request, a connection event or a message to itself arrives at one incarnation of a broker.
     ToLife { from: Address, to: BrokerId, life: u64, message: Message },
     /// A message arrives at a client.
     ToClient { to: usize, message: Message },
-    /// A broker's clock strikes.
+    /// A broker's periodic timer fires.
     Tick { node: usize, life: u64 },
-    /// Something happens in a shard by itself.
+    /// A timer of one of a shard's tasks fires.
     ShardDue { node: usize, life: u64, due_us: u64 },
-    /// A paused process goes on.
+    /// A paused process resumes.
     Resume { node: usize },
-    /// A connection on which nothing gets through is given up.
+    /// A blocked connection times out.
     GiveUp { a: BrokerId, b: BrokerId, connection: u64 },
     /// Two brokers try to connect.
     Connect { a: BrokerId, b: BrokerId },
-    /// A client's clock strikes.
+    /// A client's timer fires.
     ClientTurn { client: usize },
     /// A fault begins, or ends.
     Fault(Fault),
-    /// The next fault is drawn.
+    /// The next random fault is injected.
     NextFault,
 }
 
@@ -53,30 +53,30 @@ pub(super) enum Event {
 pub(super) struct Node {
     pub(super) id: BrokerId,
     pub(super) process: Option<Process>,
-    /// Counts processes: what was meant for an earlier one does not reach the next.
+    /// Increases with each start and crash, so that events for an earlier process are dropped.
     pub(super) life: u64,
     clock: Clock,
-    /// By how much somebody has set the wall clock ahead. ms.
+    /// The injected offset of the wall clock.
     pub(super) clock_ahead_ms: i64,
     pub(super) shard: Logs,
-    /// When something happens there by itself, as far as an event says so. µs.
+    /// The deadline of the scheduled `ShardTimer` event, if any.
     shard_due_us: Option<u64>,
-    /// The logs' disk has lost everything, and the controller has not been told.
+    /// The disks were replaced or rolled back, and the node has not registered since.
     pub(super) is_wiped: bool,
-    /// Files were damaged while it was down, and it has not been unfenced since.
+    /// Files were damaged while the node was down, and it has not been unfenced since.
     pub(super) is_unreported: bool,
     pub(super) paused_until_us: u64,
-    /// What has come for a paused process, in order.
+    /// The events that arrived while the process was paused, in order.
     postponed: VecDeque<Event>,
     pub(super) slow_until_us: u64,
     pub(super) full_until_us: u64,
 }
 
-/// See the module.
+/// A simulated cluster with its clients.
 pub struct World {
     pub(super) settings: Settings,
     pub(super) random: Random,
-    /// When wall clocks jump, and how far, without a part in what else is drawn.
+    /// A separate generator for clock jumps, so that they do not affect other random choices.
     pub(super) clock_random: Random,
     pub(super) now_us: u64,
     events: BTreeMap<(u64, u64), Event>,
@@ -88,11 +88,11 @@ pub struct World {
     pub(super) oracle: Oracle,
     pub(super) trace: Trace,
     pub(super) profile: Profile,
-    /// No more faults, and nothing new from clients.
+    /// Set once the faults have ended. Clients then start no new work.
     pub(super) is_ending: bool,
     /// Another cluster has been restored from this one, and has only the chunks of the records.
     pub(super) has_successor: bool,
-    /// This node is not started, whatever was scheduled.
+    /// A node that stays down despite scheduled restarts.
     pub(super) held_down: Option<usize>,
     pub(super) events_done: u64,
     pub(super) bucket: Option<SimBucket>,
@@ -101,13 +101,13 @@ pub struct World {
 }
 
 impl World {
-    /// A cluster that has yet to begin.
+    /// Creates a cluster at virtual time 0.
     pub fn new(seed: u64, settings: Settings) -> Self {
         let tiering = || (SimBucket::default(), Variant::draw(&mut Random::new(seed.rotate_left(32) ^ 1)));
         World::starting_at(0, seed, settings, (settings.workload == Some(Workload::Tiering)).then(tiering))
     }
 
-    /// The same at a later time.
+    /// Creates a cluster at virtual time `now_us`.
     pub(super) fn starting_at(
         now_us: u64,
         seed: u64,
@@ -180,7 +180,7 @@ impl World {
     fn add_clients(&mut self, workload: Workload) {
         let profile = self.profile;
         let unclean = self.settings.allows_unclean_election;
-        // The clients of a restored cluster are not those that its logs know.
+        // The clients of a restored cluster use ids that do not occur in its logs.
         let is_restored = self.oracle.tiering.is_some_and(|variant| variant.restores_to_ms.is_some());
         let first_id = if is_restored { 1_000 } else { 0 };
         self.clients.push(Client::Admin(Admin::new(
@@ -241,13 +241,12 @@ impl World {
         (0..self.nodes.len()).for_each(|node| self.start(node));
     }
 
-    /// Something is to happen then.
     pub(super) fn at(&mut self, at_us: u64, event: Event) {
         self.next_event += 1;
         self.events.insert((at_us.max(self.now_us), self.next_event), event);
     }
 
-    /// Lets the next event happen.
+    /// Advances time to the next event, and processes it.
     pub fn step(&mut self) {
         let Some(((at_us, _), event)) = self.events.pop_first() else { return };
         self.now_us = at_us;
@@ -269,14 +268,14 @@ impl World {
         self.check_candidates();
     }
 
-    /// A process does nothing until then. µs.
+    /// Suspends a process until `until_us`.
     pub(super) fn pause(&mut self, node: usize, until_us: u64) {
         let paused_until_us = &mut self.nodes[node].paused_until_us;
         *paused_until_us = until_us.max(*paused_until_us);
         self.at(until_us, Event::Resume { node });
     }
 
-    /// What has come for a process meanwhile takes place, in the order in which it came.
+    /// Processes the events that were postponed during a pause, in order.
     fn resume(&mut self, node: usize) {
         while self.nodes[node].paused_until_us <= self.now_us
             && let Some(event) = self.nodes[node].postponed.pop_front()
@@ -285,7 +284,7 @@ impl World {
         }
     }
 
-    /// The node that an event is for, if its process does nothing at present.
+    /// The event's target node, if that is paused or still has postponed events.
     fn paused(&self, event: &Event) -> Option<usize> {
         let node = match event {
             Event::Between { to, .. } | Event::ToLife { to, .. } => to.0 as usize,
@@ -344,7 +343,7 @@ impl World {
 
     // ---- processes
 
-    /// Gives an input to a node's process, and does what it wants done.
+    /// Delivers an input to a node's process, if it is running.
     fn input(&mut self, at: usize, input: Input) {
         self.with_process(at, |process, env| {
             if let Some(process) = process {
@@ -353,7 +352,7 @@ impl World {
         });
     }
 
-    /// Does something with a node's process, and then what that wants done.
+    /// Calls `f` with a node's process, and then performs the resulting actions.
     fn with_process(&mut self, at: usize, act: impl FnOnce(&mut Option<Process>, &mut Env<'_>)) {
         let mut out = Vec::new();
         let conditions = self.conditions(at);
@@ -381,7 +380,7 @@ impl World {
         }
     }
 
-    /// Something will happen in a node's shard by itself.
+    /// Schedules an event for the shard's next timer, unless an earlier one is scheduled.
     fn watch_shard(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let Some(due_us) = node.shard.next_due_us() else { return };
@@ -417,7 +416,7 @@ impl World {
         }
     }
 
-    /// A new process on a node, from what is on its disks.
+    /// Starts a process on a node's existing disks.
     pub(super) fn start(&mut self, at: usize) {
         if self.nodes[at].process.is_some() || self.held_down == Some(at) {
             return;
@@ -427,7 +426,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.life += 1;
         node.shard_due_us = None;
-        // The system starts a broker when it has the time.
+        // The operating system synchronizes the clock before it starts a broker.
         node.clock_ahead_ms = 0;
         node.shard.begin_life(seed, conditions);
         let (id, life, clock) = (node.id, node.life, node.clock);
@@ -444,12 +443,12 @@ impl World {
         }
     }
 
-    /// A process ends without warning, and loses what it had not synced.
+    /// Crashes a process, which may lose its unsynced data.
     pub(super) fn crash(&mut self, at: usize) {
         if self.nodes[at].process.take().is_none() {
             return;
         }
-        // What has come meanwhile finds nobody.
+        // Drains the postponed events, which now have no recipient.
         self.at(self.now_us, Event::Resume { node: at });
         let node = &mut self.nodes[at];
         let id = node.id;
@@ -469,7 +468,7 @@ impl World {
         if let Message::Link(LinkMessage { connection, .. }) = &message
             && self.network.connection(from, to) != Some(*connection)
         {
-            // What the link goes over has broken, and the sender has yet to hear of it.
+            // The link's connection has broken, and the sender has not been notified yet.
             return;
         }
         match self.network.send(from, to, self.now_us, &mut self.random) {
@@ -484,7 +483,7 @@ impl World {
         }
     }
 
-    /// Requests and answers between a client and a broker stay in their order.
+    /// The arrival time of a message between a client and a broker, which preserves their order.
     fn client_arrival_us(&mut self, from: Address, to: Address) -> u64 {
         let at_us = self.now_us + self.network.delay_us(&mut self.random);
         let last_us = self.client_arrivals_us.entry((from, to)).or_default();
@@ -492,7 +491,7 @@ impl World {
         *last_us
     }
 
-    /// A connection breaks: both sides hear of it soon, and try again.
+    /// Breaks a connection, notifies both sides, and schedules a reconnect.
     pub(super) fn break_connection(&mut self, a: BrokerId, b: BrokerId, dead: Option<BrokerId>) {
         let Some(connection) = self.network.disconnect(a, b, dead, &mut self.random) else { return };
         self.trace.note(|| format!("the connection between {a} and {b} breaks"));
@@ -527,7 +526,8 @@ impl World {
         }
     }
 
-    /// A broker tries to connect to one that is down: if it gets there, it hears that nobody listens. It tries again.
+    /// Fails an attempt to connect to a stopped broker, and schedules a retry. The attempt is refused, or
+    /// times out if traffic is blocked.
     fn is_refused(&mut self, from: BrokerId, to: BrokerId) {
         let is_refused = self.network.gets_through(from, to);
         let life = self.nodes[from.0 as usize].life;
@@ -574,7 +574,7 @@ impl World {
 }
 
 impl Event {
-    /// For the hash of a run.
+    /// The event's contribution to the hash of a run.
     fn code(&self) -> u64 {
         match self {
             Event::Between { from, to, .. } => 1 | (from.0 as u64) << 4 | (to.0 as u64) << 6,
@@ -624,7 +624,7 @@ mod tests {
 
     #[test]
     fn a_pause_that_grows_keeps_what_has_come_in_order() {
-        assert!((0..10).map(senders_during_a_growing_pause).max() > Some(1), "others went on talking");
+        assert!((0..10).map(senders_during_a_growing_pause).max() > Some(1), "several peers sent messages");
     }
 
     fn senders_during_a_growing_pause(seed: u64) -> usize {

@@ -20,7 +20,7 @@ fn the_same_seed_gives_the_same_run_and_another_one_another() {
         let first = run(seed, settings);
         assert_eq!(essence(&first), essence(&run(seed, settings)));
         let traced = run(seed, Settings { traces: true, ..settings });
-        assert_eq!(essence(&first), essence(&traced), "to look does not change anything");
+        assert_eq!(essence(&first), essence(&traced), "tracing does not affect the run");
         assert!(traced.trace.lines().len() > 1_000);
         assert_ne!(first.hash, run(seed + 100, settings).hash);
     }
@@ -31,7 +31,7 @@ fn no_run_breaks_an_invariant_and_enough_happens_for_that_to_mean_something() {
     let mut totals = std::collections::BTreeMap::new();
     for seed in 8..8 + SEEDS {
         let report = run(seed, settings(seed));
-        assert_eq!(report.violation, None, "seed {seed}: `simulate --seed {seed} --steps 12000` tells more");
+        assert_eq!(report.violation, None, "seed {seed}: `simulate --seed {seed} --steps 12000` shows details");
         report.counts.into_iter().for_each(|(what, count)| *totals.entry(what).or_insert(0) += count);
     }
     for what in ["leaderships", "crashes", "active controllers", "coordinators loaded", "offsets looked at"] {
@@ -91,7 +91,7 @@ fn tiered_runs_replay_and_end_in_a_restore() {
     assert_eq!(essence(&reports[0]), essence(&tiered(0)));
 }
 
-/// About one run in 30 does, so a change of the schedules may move the first one far.
+/// Only about one run in 30 starts a snapshot, so a change of the schedules may require many more seeds.
 #[test]
 fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
     let workload = Some(Workload::Tiering);
@@ -105,20 +105,23 @@ mod planted {
 
     use super::*;
 
-    /// What `coord::replica`'s model finds with schedules that are made for them.
+    /// Bugs that the model of `coord::replica` finds with hand-written schedules.
     ///
-    /// A refused proposal that is accepted after all is not met within 400 seeds. A process has no replicas here before it has replayed its own registration,
-    /// which lies after everything that an earlier life of it can have heard of: what it starts from is never older than its log. And a sync that returns
-    /// after a truncation cannot be told of what was cut off: the broker's own shell waits for it before it cuts.
+    /// - A rejected proposal that is later accepted does not occur within 400 seeds.
+    /// - A process starts its replicas only after it has replayed its own registration, which follows all
+    ///   metadata that an earlier incarnation saw. Its metadata is therefore never older than its log.
+    /// - A sync cannot report truncated records as durable, because the engine waits for it before
+    ///   truncating.
     const LEFT_TO_THE_MODEL: [PlantedBug; 3] = [
         PlantedBug::RefusedProposalForgotten,
         PlantedBug::RestartForgetsEpoch,
         PlantedBug::SyncOfTruncatedCounts,
     ];
 
-    /// What nobody meets within some hundred seeds, because connections keep their order: a marker overtakes the coordinator's consent only if that comes from a broker
-    /// that has been replaced meanwhile, and what a replaced coordinator has sent comes before the markers of the next one. `broker_engine::transactions::admission` and
-    /// `storage/tests/store/transactions.rs` have tests of both.
+    /// Bugs that several hundred seeds do not trigger, because connections preserve order. A marker overtakes
+    /// a verification response only if the responding coordinator has since been replaced, and a replaced
+    /// coordinator's markers arrive before those of its successor. `broker_engine::transactions::admission`
+    /// and `storage/tests/store/transactions.rs` test both.
     const LEFT_TO_OTHERS: [PlantedBug; 2] =
         [PlantedBug::AdmissionNotChecked, PlantedBug::OldCoordinatorObeyed];
 
@@ -171,14 +174,15 @@ mod planted {
             };
             let known = KNOWN_SEEDS.into_iter().filter(|(rare, _)| *rare == bug).map(|(_, seed)| seed);
             let first = known.chain(0..BUDGET).find(breaks);
-            assert!(first.is_some(), "{bug:?} is not noticed by {BUDGET} seeds");
+            assert!(first.is_some(), "{bug:?} is not detected by {BUDGET} seeds");
             found.push((bug, first));
         }
         println!("first seed that finds each: {found:?}");
     }
 
-    /// Tried first, for bugs that only about one seed in a thousand finds. A change of the schedules can outdate them.
+    /// Tried first, for bugs that only about one seed in a thousand finds. A change of the schedules can
+    /// outdate them.
     const KNOWN_SEEDS: [(PlantedBug, u64); 1] = [(PlantedBug::ShareWriterNotFenced, 1_400)];
-    /// Seeds within which each is found.
+    /// The number of seeds within which each bug must be found.
     const BUDGET: u64 = 2_000;
 }

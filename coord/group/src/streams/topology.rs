@@ -51,7 +51,7 @@ impl Topology {
         topology
     }
 
-    /// Every topic that it names, some more than once.
+    /// All topics of the topology, possibly with duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         self.subtopologies.values().flat_map(Subtopology::topics).map(|name| &**name)
     }

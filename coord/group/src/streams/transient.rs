@@ -19,15 +19,15 @@ pub(super) struct Transient {
     pub layout: Option<Rc<Layout>>,
     /// The end of the initial rebalance delay.
     pub first_assignment_at: Option<MonotonicMs>,
-    /// The member that has asked the application to shut down.
+    /// The member that requested the application's shutdown.
     pub shutdown_requested_by: Option<Rc<str>>,
     /// No internal topics are created before this time.
     pub next_creation_at: Option<MonotonicMs>,
-    /// Why the last attempt to create them failed.
+    /// The error of the last attempt to create internal topics.
     pub creation_error: Option<Rc<str>>,
 }
 
-/// What a member has reported about its local state.
+/// The offsets that a member has reported for its local state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskOffsets {
     pub offsets: Rc<[(TaskId, i64)]>,

@@ -18,7 +18,7 @@ const MAX_NAME_BYTES: usize = 1_024;
 const MAX_CLIENT_TAGS: usize = 32;
 /// The topology is one record, and shares its batch with the first assignment.
 const MAX_TOPOLOGY_BYTES: usize = 512 << 10;
-/// What each list element counts towards [`MAX_TOPOLOGY_BYTES`], besides its text.
+/// The overhead of each list element that counts towards [`MAX_TOPOLOGY_BYTES`], in addition to its text.
 const ELEMENT_BYTES: usize = 16;
 
 pub(super) fn invalid_topology(message: impl Into<String>) -> Refusal {

@@ -1,4 +1,4 @@
-//! The client as an agent of `groups/agent.py`, which describes the commands and answers.
+//! Runs the client as an agent of `groups/agent.py`, which documents the commands and responses.
 
 use crate::client::{Client, DEADLINE, replication_factor};
 use crate::connection::config;
@@ -18,11 +18,11 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
 const POLL: Duration = Duration::from_millis(50);
-// Without "config_errors": the crate drops what the broker says of a resource.
+// "config_errors" is omitted because the crate discards the broker's per-resource errors.
 const FEATURES: &str = "eager cooperative consumer exact static static_consumer fenced pattern commit commit_any committed \
     auto_commit none create_topic create_partitions produce list_groups delete_group configs replace_configs delete_records";
 
-/// Kafka's number of the error, or none when the client itself refuses; and its text.
+/// The Kafka error code, or `None` for a client-side error, and the message.
 struct Refusal(Option<i32>, String);
 
 impl From<KafkaError> for Refusal {
@@ -39,7 +39,7 @@ impl From<RDKafkaErrorCode> for Refusal {
 
 type Answer = Result<Value, Refusal>;
 
-/// The library's own errors are negative.
+/// The Kafka error code, or `None` for librdkafka's own errors, which are negative.
 fn number(code: RDKafkaErrorCode) -> Option<i32> {
     Some(code as i32).filter(|number| *number > 0)
 }
@@ -57,7 +57,7 @@ fn split(name: &str) -> (&str, i32) {
     (topic, partition.parse().expect("a number"))
 }
 
-/// Tells what happens to a member.
+/// A consumer context that prints rebalance and error events.
 struct Told;
 
 fn now() -> Duration {
@@ -245,7 +245,7 @@ impl Agent<'_> {
                 "offset": message.offset(),
             })),
             Some(Err(error)) => {
-                // A fatal error hides the one that it comes from.
+                // A fatal error hides its underlying cause.
                 let fatal = member.client().fatal_error().map(|(code, _)| code);
                 let code = fatal.or(error.rdkafka_error_code()).and_then(number);
                 say(&json!({"event": "error", "code": code, "message": error.to_string()}));
@@ -271,7 +271,7 @@ impl Agent<'_> {
             first_error(&wanted)?;
             return Ok(Value::Null);
         }
-        // Nobody tells what becomes of it: that is seen in what is committed.
+        // The result of an asynchronous commit is not reported, so poll the committed offsets.
         member.commit(&wanted, CommitMode::Async)?;
         let names =
             Value::Array(offsets.as_object().into_iter().flatten().map(|(name, _)| json!(name)).collect());
@@ -303,5 +303,5 @@ impl Agent<'_> {
 }
 
 fn only<T>(answers: Vec<T>) -> T {
-    answers.into_iter().next().expect("one answer to one request")
+    answers.into_iter().next().expect("one result per request")
 }

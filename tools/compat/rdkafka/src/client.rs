@@ -1,4 +1,4 @@
-//! The verbs of the client: create and delete topics, write, read, look offsets up.
+//! The operations of the test client: create and delete topics, produce, consume and look up offsets.
 
 use crate::connection::config;
 use crate::row::{Row, order};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What became of each record, by its number: partition and offset, or why not.
+/// The delivery result of each record by index: its partition and offset, or an error.
 type Outcomes = Arc<Mutex<HashMap<usize, Result<(i32, i64), RDKafkaErrorCode>>>>;
 
 struct Deliveries(Outcomes);
@@ -41,7 +41,7 @@ pub struct Client {
     pub admin: AdminClient<DefaultClientContext>,
 }
 
-/// Replicas of the topics that the suite creates.
+/// The replication factor of the topics that the suite creates.
 pub fn replication_factor() -> i32 {
     let given = std::env::var("REPLICATION_FACTOR");
     given.map_or(1, |text| text.parse().expect("REPLICATION_FACTOR is a number"))
@@ -61,12 +61,12 @@ impl Client {
     ) -> Result<(), RDKafkaErrorCode> {
         let topic =
             NewTopic::new(name, partitions, TopicReplication::Fixed(replication)).set("retention.ms", "-1");
-        let answers = block_on(self.admin.create_topics([&topic], &AdminOptions::new())).expect("an answer");
+        let answers = block_on(self.admin.create_topics([&topic], &AdminOptions::new())).expect("a response");
         answers.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
     }
 
     pub fn delete_topic(&self, name: &str) -> Result<(), RDKafkaErrorCode> {
-        let answers = block_on(self.admin.delete_topics(&[name], &AdminOptions::new())).expect("an answer");
+        let answers = block_on(self.admin.delete_topics(&[name], &AdminOptions::new())).expect("a response");
         answers.into_iter().next().expect("one topic").map(drop).map_err(|(_, code)| code)
     }
 
@@ -76,7 +76,7 @@ impl Client {
         metadata.topics().iter().map(|topic| (topic.name().to_owned(), topic.partitions().len())).collect()
     }
 
-    /// Writes the rows and says where each one is, or why the first one of them is not.
+    /// Produces the rows. Returns the partition and offset of each, or the first error.
     pub fn produce(
         &self,
         topic: &str,
@@ -124,7 +124,7 @@ impl Client {
             .expect("a consumer")
     }
 
-    /// Reads `count` rows from the partitions' starts, ordered by partition and offset.
+    /// Reads `count` rows from the given start offsets, ordered by partition and offset.
     pub fn consume(
         &self,
         topic: &str,
@@ -148,7 +148,7 @@ impl Client {
         Ok(rows)
     }
 
-    /// The first offset that is at least as young as the timestamp.
+    /// The offset of the first record whose timestamp is at least `timestamp`.
     pub fn offset_for_timestamp(&self, topic: &str, partition: i32, timestamp: i64) -> Offset {
         let mut wanted = TopicPartitionList::new();
         wanted.add_partition_offset(topic, partition, Offset::Offset(timestamp)).expect("a timestamp");
@@ -156,7 +156,7 @@ impl Client {
         found.elements()[0].offset()
     }
 
-    /// The first offset and the one behind the last record.
+    /// The log start offset and the high watermark.
     pub fn watermarks(&self, topic: &str, partition: i32) -> Result<(i64, i64), KafkaError> {
         self.consumer().fetch_watermarks(topic, partition, DEADLINE)
     }

@@ -1,8 +1,9 @@
-//! How clients connect: to BOOTSTRAP, and as the file KCAT_CONFIG says when the broker wants to know who they are.
+//! Connection settings: the bootstrap servers, and authentication settings from the file that `KCAT_CONFIG`
+//! names.
 
 use rdkafka::ClientConfig;
 
-/// The settings that every client begins with.
+/// The base configuration of every client.
 pub fn config(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);

@@ -1,16 +1,17 @@
-//! What is in a file: as a reader sees it, and as it would be found after a loss of power.
+//! The content of a file, in two versions: the current one that reads return, and the durable one that
+//! survives a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-/// The unit in which space is given out.
+/// The unit of allocation, in bytes.
 pub const BLOCK: usize = 4096;
-/// The unit in which something unsynced survives or is lost.
+/// The unit in which unsynced data survives or is lost, in bytes.
 const SECTOR: usize = 512;
 
 type Block = Arc<[u8; BLOCK]>;
 
-/// Journals are filled with zeros ahead of use; those share one block of memory.
+/// A shared block of zeros, which saves memory because journals are zero-filled in advance.
 static ZEROS: LazyLock<Block> = LazyLock::new(|| Arc::new([0; BLOCK]));
 
 /// A file's content. The two versions share the blocks in which they agree.
@@ -20,7 +21,7 @@ pub struct Content {
     durable: Version,
     /// Blocks in which the versions may differ.
     unsynced: BTreeSet<u64>,
-    /// So many blocks at the beginning have their space, written or not.
+    /// The number of leading blocks that are allocated, whether written or not.
     reserved: u64,
 }
 
@@ -31,7 +32,7 @@ struct Version {
     blocks: BTreeMap<u64, Block>,
 }
 
-/// What a sync makes durable when it ends.
+/// The blocks and length that a sync makes durable when it completes.
 pub struct Sync {
     blocks: Vec<(u64, Option<Block>)>,
     len: u64,
@@ -52,12 +53,12 @@ impl Version {
 }
 
 impl Content {
-    /// The length that a reader sees.
+    /// The current length.
     pub fn len(&self) -> u64 {
         self.current.len
     }
 
-    /// Up to `len` bytes from `pos` on, fewer at the end.
+    /// Reads up to `len` bytes at `pos`, or fewer at the end of the file.
     pub fn read(&self, pos: u64, len: usize) -> Vec<u8> {
         let end = self.current.len.min(pos.saturating_add(len as u64));
         let mut found = Vec::with_capacity(end.saturating_sub(pos) as usize);
@@ -88,7 +89,7 @@ impl Content {
         self.current.len = self.current.len.max(pos + data.len() as u64);
     }
 
-    /// Cuts or extends the file, unsynced.
+    /// Truncates or extends the file, unsynced.
     pub fn set_len(&mut self, len: u64) {
         if len < self.current.len {
             let kept = len.div_ceil(BLOCK as u64);
@@ -107,7 +108,7 @@ impl Content {
         self.current.len = len;
     }
 
-    /// Sets space aside for everything below `end`; with `grow` the file becomes at least so long, unsynced.
+    /// Allocates space up to `end`. With `grow`, also extends the file to at least `end`, unsynced.
     pub fn reserve(&mut self, end: u64, grow: bool) {
         self.reserved = self.reserved.max(end.div_ceil(BLOCK as u64));
         if grow {
@@ -115,7 +116,7 @@ impl Content {
         }
     }
 
-    /// A sync begins: of everything that was written, or of what was written to a range (O_DSYNC) and nothing else.
+    /// Starts a sync of all unsynced data, or only of `range` (O_DSYNC).
     pub fn begin_sync(&self, range: Option<(u64, usize)>) -> Sync {
         let capture = |index: u64| (index, self.current.blocks.get(&index).cloned());
         match range {
@@ -132,7 +133,7 @@ impl Content {
         }
     }
 
-    /// A sync has ended: what stood there when it began is durable. What was written since may not be.
+    /// Completes a sync, which makes the data captured at its start durable. Later writes remain unsynced.
     pub fn end_sync(&mut self, sync: Sync) {
         for (index, block) in sync.blocks {
             let is_same = match (&block, self.current.blocks.get(&index)) {
@@ -148,7 +149,7 @@ impl Content {
         self.durable.len = if sync.is_range { self.durable.len.max(sync.len) } else { sync.len };
     }
 
-    /// Loss of power: of what is unsynced, a sector survives when `survives` says so.
+    /// Simulates a power loss. `survives` decides for each unsynced sector, and for the length.
     pub fn forget(&mut self, survives: &mut impl FnMut() -> bool) {
         for index in std::mem::take(&mut self.unsynced) {
             let mut bytes = *self.durable.bytes(index);
@@ -168,19 +169,19 @@ impl Content {
         self.current.len = self.durable.len;
     }
 
-    /// Blocks of space that the file has.
+    /// The number of allocated blocks.
     pub fn allocated(&self) -> u64 {
         self.reserved + self.current.blocks.range(self.reserved..).count() as u64
     }
 
-    /// Blocks of space that a write would need in addition.
+    /// The number of additional blocks that a write would allocate.
     pub fn wanted(&self, pos: u64, len: usize) -> u64 {
         let touched = pos / BLOCK as u64..(pos + len as u64).div_ceil(BLOCK as u64);
         touched.filter(|index| *index >= self.reserved && !self.current.blocks.contains_key(index)).count()
             as u64
     }
 
-    /// Bytes at most that are unsynced.
+    /// An upper bound on the number of unsynced bytes.
     pub fn unsynced_bytes(&self) -> u64 {
         self.unsynced.len() as u64 * BLOCK as u64
     }

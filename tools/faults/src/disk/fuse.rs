@@ -1,6 +1,7 @@
-//! The kernel's requests to the disk, and its answers.
+//! The FUSE interface of the disk.
 //!
-//! Everything is direct I/O: the kernel keeps no pages, names or attributes, so that after a loss of power it knows nothing that the disk has forgotten.
+//! All I/O is direct, and the kernel caches no pages, directory entries or attributes. It therefore cannot
+//! return data that the disk has lost in a power failure.
 
 use crate::content::Content;
 use crate::tree::{Disk, Kind, Sync};
@@ -15,24 +16,23 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The kernel may remember nothing.
+/// Disables the kernel's entry and attribute caches.
 const TTL: Duration = Duration::ZERO;
 const GENERATION: Generation = Generation(0);
 
-/// The disk, for the kernel's requests and for who controls it.
+/// The disk, shared by the FUSE handlers and the command loop.
 #[derive(Clone)]
 pub struct Shared(Arc<Inner>);
 
 struct Inner {
     disk: Mutex<Disk>,
     released: Condvar,
-    /// Whether nobody is answered at present.
+    /// Whether requests are blocked because the power is off.
     is_closed: Mutex<bool>,
     reopened: Condvar,
 }
 
 impl Shared {
-    /// Wraps a disk.
     pub fn new(disk: Disk) -> Self {
         Self(Arc::new(Inner {
             disk: Mutex::new(disk),
@@ -42,12 +42,11 @@ impl Shared {
         }))
     }
 
-    /// The disk, for as long as the guard lives.
     pub fn lock(&self) -> MutexGuard<'_, Disk> {
         self.0.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The disk for somebody who will be answered: not before the power is back.
+    /// Waits until requests are no longer blocked, and locks the disk.
     fn answering(&self) -> MutexGuard<'_, Disk> {
         self.wait_until_open();
         self.lock()
@@ -63,13 +62,14 @@ impl Shared {
         self.0.reopened.notify_all();
     }
 
-    /// The power goes: nothing becomes durable any more, and nobody is answered.
+    /// Cuts the power: nothing more becomes durable, and requests block.
     pub fn power_off(&self) {
         self.set_closed(true);
         self.lock().power_off();
     }
 
-    /// The disk when no file is open any more; an error if that takes too long. Whoever waits for an answer gets one: it must be dead by now.
+    /// Waits up to `timeout` until no file is open, and locks the disk. Blocked requests are released first,
+    /// so their process must already have been killed.
     pub fn lock_unused(&self, patience: Duration) -> Result<MutexGuard<'_, Disk>, String> {
         self.set_closed(false);
         let in_use = |disk: &mut Disk| disk.open_files() > 0;
@@ -85,7 +85,7 @@ impl Shared {
     }
 }
 
-/// What the kernel talks to.
+/// The handler of FUSE requests.
 pub struct Requests {
     disk: Shared,
     later: Sender<(Instant, Sync, Answer)>,
@@ -98,7 +98,7 @@ enum Answer {
 }
 
 impl Requests {
-    /// Passes requests on to `disk`. A sync takes `sync_takes`: then what it covers is durable, and it is answered.
+    /// Serves `disk`. Each sync takes effect and completes after `sync_latency`.
     pub fn new(disk: Shared, sync_takes: Duration) -> Self {
         let (later, waiting) = channel::<(Instant, Sync, Answer)>();
         let syncing = disk.clone();
@@ -117,7 +117,7 @@ impl Requests {
 
     fn answer_later(&self, sync: Sync, answer: Answer) {
         let when = Instant::now() + self.sync_takes;
-        // The thread lives as long as this, so somebody takes it.
+        // The receiving thread lives as long as `self`, so the send cannot fail.
         let _ = self.later.send((when, sync, answer));
     }
 
@@ -181,7 +181,7 @@ fn answer(done: Result<(), Errno>, reply: ReplyEmpty) {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
-        // Several direct reads and writes of a file at a time, as on a real disk. A kernel without them does well too.
+        // Allows concurrent direct I/O on one file, as on a real disk. Kernel support is optional.
         let _ = config.add_capabilities(InitFlags::FUSE_ASYNC_DIO);
         let _ = config.set_max_write(1 << 20);
         Ok(())
@@ -280,7 +280,7 @@ impl Filesystem for Requests {
     ) {
         match self.create(parent, name, Kind::File(Content::default()), mode & !umask) {
             Ok(attributes) => {
-                // It was created a moment ago, so it is there.
+                // The file was just created, so this cannot fail.
                 let _ = self.disk.answering().opened(attributes.ino.0);
                 reply.created(&TTL, &attributes, GENERATION, FileHandle(0), open_flags());
             }

@@ -1,13 +1,13 @@
-//! A disk in memory that forgets what was not synced when it is told to, and that can be full.
+//! An in-memory file system that simulates power loss and a full disk.
 //!
-//! It is mounted by FUSE, as root, and unmounted when standard input ends. A line on standard input is a command, and each is answered by a line that begins with `done`
-//! or `failed`:
+//! It is mounted with FUSE, as root, and unmounted when standard input is closed. Each input line is a
+//! command, whose response is a line that starts with `done` or `failed`:
 //!
-//! - `off`: the power goes. Nothing becomes durable any more and nobody is answered, so that the process that uses the disk can be killed without
-//!   learning anything more;
-//! - `forget`: the power is back. Nothing of what was unsynced has survived. Waits until no file is open;
-//! - `forget SEED`: the same, but of what is unsynced each part survives or not, as chance has it;
-//! - `room BYTES`: so much more can be written; `room all`: as much as in the beginning.
+//! - `off` cuts the power. Nothing more becomes durable and requests block, so that the process that uses the
+//!   disk can be killed before it sees further results.
+//! - `forget` waits until no file is open, discards all unsynced changes, and restores the power.
+//! - `forget SEED` does the same, but a random part of the unsynced changes survives.
+//! - `room BYTES` limits the free space, and `room all` restores the initial capacity.
 
 #![deny(unsafe_code)]
 
@@ -23,12 +23,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tree::Disk;
 
-/// How long the files of a process that was killed may take to be closed.
+/// How long to wait for the files of a killed process to be closed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Mount an in-memory FUSE file system that simulates power loss and a full disk.
 ///
-/// Requires root. Reads commands from standard input (off, `forget [SEED]`, room BYTES, room all) and unmounts when it is closed.
+/// Requires root. Reads commands from standard input (off, `forget [SEED]`, room BYTES, room all) and
+/// unmounts when it is closed.
 #[derive(Parser)]
 struct Arguments {
     /// Empty directory to mount the file system on.
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Whoever has started this may be gone; then standard input ends too.
+/// Prints a line. Errors are ignored: if the parent process has exited, standard input is closed too.
 fn say(line: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
@@ -105,7 +106,7 @@ fn forget(disk: &Shared, survives: impl FnMut() -> bool) -> Result<String, Strin
     Ok(format!("{bytes} bytes and {names} directory changes were unsynced"))
 }
 
-/// SplitMix64, one bit of it.
+/// Returns one bit from SplitMix64.
 fn coin(state: &mut u64) -> bool {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *state;

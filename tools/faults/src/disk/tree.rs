@@ -1,7 +1,9 @@
-//! The disk: files and directories, what of them is durable, and how much room there is. Without a kernel: `fuse.rs` passes its requests on.
+//! The in-memory file system: files, directories, their durable state, and space accounting. `fuse.rs`
+//! connects it to the kernel.
 //!
-//! As unkind as a file system may be that journals its metadata: names that were not synced are lost, all or the latest of them, in the order in which
-//! they were changed; a file's sync says nothing about its name; data and lengths that were not synced are lost sector by sector.
+//! It gives the weakest guarantees of a file system that journals its metadata. Any suffix of the unsynced
+//! directory changes may be lost, syncing a file does not sync its directory entry, unsynced lengths may be
+//! lost, and unsynced data is lost sector by sector.
 
 use crate::content::{self, BLOCK, Content};
 use fuser::Errno;
@@ -9,22 +11,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::time::SystemTime;
 
-/// The number of the directory that everything is in.
+/// The inode number of the root directory.
 pub const ROOT: u64 = 1;
 
 type Result<T> = std::result::Result<T, Errno>;
 
-/// All that there is.
 pub struct Disk {
     nodes: BTreeMap<u64, Node>,
-    /// Changes of names that are not durable yet, oldest first.
+    /// Directory changes that are not durable yet, oldest first.
     unsynced: VecDeque<Change>,
-    /// How many changes of names have become durable or were forgotten.
+    /// The number of directory changes that have become durable or were lost.
     settled_names: u64,
-    /// Nothing becomes durable any more.
+    /// Whether the power is off, so that nothing becomes durable.
     is_off: bool,
     next: u64,
-    /// Blocks of space, and how many are taken.
+    /// In blocks, like `used`.
     capacity: u64,
     used: u64,
     open_files: u64,
@@ -32,44 +33,39 @@ pub struct Disk {
 
 /// A file or a directory.
 pub struct Node {
-    /// What it holds.
     pub kind: Kind,
-    /// Permissions.
+    /// The permission bits.
     pub mode: u16,
-    /// When its content was changed.
+    /// The time of the last change to the content.
     pub modified: SystemTime,
     opened: u64,
 }
 
-/// What a node holds.
 pub enum Kind {
-    /// Bytes.
     File(Content),
-    /// Names.
     Directory(Names),
 }
 
-/// The names in a directory.
 #[derive(Default)]
 pub struct Names {
     current: BTreeMap<OsString, u64>,
     durable: BTreeMap<OsString, u64>,
 }
 
-/// Something that is durable when it has ended.
+/// A sync that has started but not taken effect yet.
 pub struct Sync(Syncing);
 
 enum Syncing {
     File(u64, content::Sync),
-    /// Changes of names up to this one.
+    /// Covers the directory changes up to this count.
     Names(u64),
 }
 
-/// Names that change together: (directory, name, the node that it has from now on).
+/// An atomic change of directory entries, each as (directory, name, new inode).
 struct Change(Vec<(u64, OsString, Option<u64>)>);
 
 impl Disk {
-    /// An empty disk with room for so many bytes.
+    /// Creates an empty disk.
     pub fn new(capacity_bytes: u64) -> Self {
         let root = Node::new(Kind::Directory(Names::default()), 0o755, SystemTime::UNIX_EPOCH);
         Self {
@@ -84,12 +80,10 @@ impl Disk {
         }
     }
 
-    /// A node by its number.
     pub fn node(&self, number: u64) -> Result<&Node> {
         self.nodes.get(&number).ok_or(Errno::ENOENT)
     }
 
-    /// A file's content.
     pub fn content(&self, number: u64) -> Result<&Content> {
         match &self.node(number)?.kind {
             Kind::File(content) => Ok(content),
@@ -111,12 +105,12 @@ impl Disk {
         }
     }
 
-    /// The node that a name stands for.
+    /// The inode number of a directory entry.
     pub fn lookup(&self, directory: u64, name: &OsStr) -> Result<u64> {
         self.names(directory)?.current.get(name).copied().ok_or(Errno::ENOENT)
     }
 
-    /// All names of a directory, sorted.
+    /// The entries of a directory, sorted by name.
     pub fn list(&self, directory: u64) -> Result<Vec<(u64, OsString)>> {
         Ok(self.names(directory)?.current.iter().map(|(name, node)| (*node, name.clone())).collect())
     }
@@ -133,7 +127,7 @@ impl Disk {
         if self.names(directory)?.current.contains_key(name) {
             return Err(Errno::EEXIST);
         }
-        // A name needs no space of its own here, but a full disk has none for it either.
+        // Entries use no space in this model, but a full disk still rejects them.
         if self.used >= self.capacity {
             return Err(Errno::ENOSPC);
         }
@@ -144,7 +138,7 @@ impl Disk {
         Ok(number)
     }
 
-    /// Removes a name: of a file, or of an empty directory.
+    /// Removes a file or an empty directory.
     pub fn remove(&mut self, directory: u64, name: &OsStr, is_directory: bool) -> Result<()> {
         let number = self.lookup(directory, name)?;
         match (&self.node(number)?.kind, is_directory) {
@@ -157,7 +151,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives a node another name; what had that name before has none any more.
+    /// Renames an entry, replacing any existing target.
     pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<()> {
         let number = self.lookup(from.0, from.1)?;
         match self.lookup(to.0, to.1) {
@@ -188,14 +182,14 @@ impl Disk {
         }
     }
 
-    /// A file is open once more.
+    /// Increments a file's open count.
     pub fn opened(&mut self, number: u64) -> Result<()> {
         self.nodes.get_mut(&number).ok_or(Errno::ENOENT)?.opened += 1;
         self.open_files += 1;
         Ok(())
     }
 
-    /// A file is open once less.
+    /// Decrements a file's open count.
     pub fn released(&mut self, number: u64) {
         self.open_files = self.open_files.saturating_sub(1);
         if let Some(node) = self.nodes.get_mut(&number) {
@@ -209,7 +203,6 @@ impl Disk {
         self.open_files
     }
 
-    /// Writes to a file.
     pub fn write(&mut self, number: u64, pos: u64, data: &[u8], now: SystemTime) -> Result<()> {
         let wanted = self.content(number)?.wanted(pos, data.len());
         if wanted > 0 && self.used + wanted > self.capacity {
@@ -221,18 +214,18 @@ impl Disk {
         Ok(())
     }
 
-    /// Cuts or extends a file.
+    /// Truncates or extends a file.
     pub fn set_len(&mut self, number: u64, len: u64, now: SystemTime) -> Result<()> {
         self.resize(number, |content| content.set_len(len))?;
         self.touch(number, now);
         Ok(())
     }
 
-    /// Sets space aside for a file (`fallocate`).
+    /// Preallocates space for a file (`fallocate`).
     pub fn reserve(&mut self, number: u64, end: u64, grow: bool) -> Result<()> {
         let content = self.content(number)?;
         let blocks = end.div_ceil(BLOCK as u64);
-        // At most what it would take if none of it was there.
+        // Estimates the additional space, assuming that all allocated blocks are below `end`.
         if blocks > content.allocated() && self.used + blocks - content.allocated() > self.capacity {
             return Err(Errno::ENOSPC);
         }
@@ -260,7 +253,8 @@ impl Disk {
         Ok(())
     }
 
-    /// A sync begins: of a file's content, or of a directory's names with all names that were changed earlier.
+    /// Starts a sync of a file's content, or of a directory's entries together with all earlier directory
+    /// changes.
     pub fn begin_sync(&self, number: u64) -> Result<Sync> {
         match &self.node(number)?.kind {
             Kind::File(content) => Ok(Sync(Syncing::File(number, content.begin_sync(None)))),
@@ -272,17 +266,17 @@ impl Disk {
         }
     }
 
-    /// A sync begins of what was just written to a range of a file, and of nothing else.
+    /// Starts a sync of only one range of a file.
     pub fn begin_sync_range(&self, number: u64, pos: u64, len: usize) -> Result<Sync> {
         Ok(Sync(Syncing::File(number, self.content(number)?.begin_sync(Some((pos, len))))))
     }
 
-    /// A sync has ended, if the power was there for so long.
+    /// Completes a sync, which has no effect if the power is off.
     pub fn end_sync(&mut self, sync: Sync) {
         match sync.0 {
             _ if self.is_off => {}
             Syncing::File(number, sync) => {
-                // The file may be gone by now.
+                // The file may have been deleted since.
                 if let Ok(content) = self.content_mut(number) {
                     content.end_sync(sync);
                 }
@@ -294,7 +288,7 @@ impl Disk {
         }
     }
 
-    /// The power goes: nothing becomes durable until [`Disk::forget`].
+    /// Cuts the power: nothing becomes durable until [`Disk::lose_unsynced`].
     pub fn power_off(&mut self) {
         self.is_off = true;
     }
@@ -316,7 +310,8 @@ impl Disk {
         }
     }
 
-    /// Loss of power, with no file open: of what is unsynced something survives where `survives` says so. How many bytes and names were unsynced.
+    /// Applies a power loss, in which `survives` selects the unsynced changes to keep. No file may be open.
+    /// Returns the numbers of unsynced bytes and directory changes.
     pub fn forget(&mut self, mut survives: impl FnMut() -> bool) -> (u64, usize) {
         let unsynced_names = self.unsynced.len();
         let kept = self.unsynced.iter().take_while(|_| survives()).count();
@@ -350,7 +345,7 @@ impl Disk {
         found
     }
 
-    /// A node that has no name, now or after a loss of power, and is not open, is gone with its space.
+    /// Frees a node and its space, unless it is open or a current, durable or unsynced entry refers to it.
     fn let_go(&mut self, number: u64) {
         let Some(node) = self.nodes.get(&number).filter(|node| node.opened == 0 && number != ROOT) else {
             return;
@@ -369,12 +364,11 @@ impl Disk {
         self.nodes.remove(&number);
     }
 
-    /// Space that is taken, and all of it. Blocks.
+    /// The used and the total space, in blocks.
     pub fn space(&self) -> (u64, u64) {
         (self.used, self.capacity)
     }
 
-    /// Sets how much space there is in all. Bytes.
     pub fn set_capacity(&mut self, bytes: u64) {
         self.capacity = bytes / BLOCK as u64;
     }
@@ -385,7 +379,7 @@ impl Node {
         Self { kind, mode, modified, opened: 0 }
     }
 
-    /// Blocks of space that it has.
+    /// The number of allocated blocks.
     pub fn allocated(&self) -> u64 {
         match &self.kind {
             Kind::File(content) => content.allocated(),

@@ -1,7 +1,9 @@
-//! A cable that takes its time: joins two network interfaces, and passes every frame on after a delay, in both directions.
+//! Bridges two network interfaces and delays every frame in both directions, for kernels without netem.
 //!
-//! For kernels without netem. Connections that exist go on, and TCP sees the round trips that it would see on a long way. It ends with standard input.
-//! usage: slow-cable INTERFACE INTERFACE --ms 100
+//! Existing connections continue, and TCP sees the round-trip time of a long-distance link. The program exits
+//! when standard input is closed.
+//!
+//! Usage: `slow-cable INTERFACE INTERFACE --ms 100`
 
 mod socket;
 
@@ -12,11 +14,11 @@ use std::io::{self, Read};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// The largest frame that the kernel hands out before it is cut into packets, with the header that says how to cut it.
+/// The largest frame that the kernel delivers before segmentation, including its virtio-net header.
 const FRAME_BYTES_MAX: usize = 80 << 10;
-/// More than can be under way in the delay is lost, as on any cable.
+/// The queue limit of each direction. Excess frames are dropped, as on a real link.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-/// How long a look at nothing takes at most.
+/// The maximum timeout of one poll.
 const IDLE: Duration = Duration::from_millis(100);
 
 /// Bridge two network interfaces and delay every frame in both directions.
@@ -31,7 +33,7 @@ struct Arguments {
     ms: u64,
 }
 
-/// Frames on their way in one direction, the oldest first.
+/// The delayed frames of one direction, oldest first.
 #[derive(Default)]
 struct Direction {
     under_way: VecDeque<(Instant, Vec<u8>)>,
@@ -39,7 +41,7 @@ struct Direction {
 }
 
 impl Direction {
-    /// Takes what has come in; it is due at `due`.
+    /// Queues all received frames for sending at `due`.
     fn fill(&mut self, from: &FrameSocket, buffer: &mut [u8], due: Instant) -> io::Result<()> {
         while let Some(len) = from.receive(buffer)? {
             if self.bytes + len <= QUEUED_BYTES_MAX {
@@ -50,12 +52,12 @@ impl Direction {
         Ok(())
     }
 
-    /// Sends what is due at `now`.
+    /// Sends the frames that are due at `now`.
     fn drain(&mut self, to: &FrameSocket, now: Instant) {
         while self.under_way.front().is_some_and(|(due, _)| *due <= now) {
             if let Some((_, frame)) = self.under_way.pop_front() {
                 self.bytes -= frame.len();
-                // What the other end does not take, because it is down or full, is lost.
+                // The frame is dropped if the interface is down or its queue is full.
                 let _ = to.send(&frame);
             }
         }

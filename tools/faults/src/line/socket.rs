@@ -1,4 +1,5 @@
-//! A socket that sends and receives whole frames of a network interface, each behind the header that says what of checksums and segmentation is still to be done.
+//! A packet socket for the raw frames of a network interface. Each frame is preceded by a virtio-net header,
+//! which describes pending checksum and segmentation offloads.
 
 use std::ffi::{CString, c_int};
 use std::io;
@@ -6,17 +7,17 @@ use std::mem;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::time::Duration;
 
-/// Room for a burst while this process waits for a core.
+/// Large enough to absorb a burst while this process waits for a CPU.
 const RECEIVE_BUFFER_BYTES: c_int = 16 << 20;
 
-/// All frames that come out of an interface, and a way to put some in.
+/// Receives all incoming frames of an interface, and sends frames on it.
 pub struct FrameSocket(OwnedFd);
 
 impl FrameSocket {
-    /// Opens the interface of this name; needs the right to (root has it).
+    /// Binds a socket to the named interface. Requires root or equivalent capabilities.
     pub fn open(interface: &str) -> io::Result<Self> {
         let name = CString::new(interface)?;
-        // SAFETY: the name is a string that ends with NUL.
+        // SAFETY: the name is NUL-terminated.
         let index = unsafe { libc::if_nametoindex(name.as_ptr()) };
         if index == 0 {
             return Err(io::Error::last_os_error());
@@ -56,16 +57,17 @@ impl FrameSocket {
         if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// The next frame with its header, if there is one.
+    /// Reads the next frame and its header without blocking. Returns the length, or `None` if no frame is
+    /// queued.
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
-        // SAFETY: the buffer has room for so many bytes and lives through the call.
+        // SAFETY: the buffer is valid for writes of its length during the call.
         let len = unsafe { libc::recv(self.0.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };
         if let Ok(len) = usize::try_from(len) {
             return Ok(Some(len));
         }
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
-            // An interface that goes down says so once; it may come up again.
+            // ENETDOWN is reported once when the interface goes down, and it may come up again.
             Some(libc::EAGAIN | libc::EINTR | libc::ENETDOWN) => Ok(None),
             _ => Err(error),
         }
@@ -73,13 +75,13 @@ impl FrameSocket {
 
     /// Sends a frame with its header.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
-        // SAFETY: the buffer holds so many bytes and lives through the call.
+        // SAFETY: the frame is valid for reads of its length during the call.
         let sent = unsafe { libc::send(self.0.as_raw_fd(), frame.as_ptr().cast(), frame.len(), 0) };
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 }
 
-/// Waits until there is something to receive, at most so long.
+/// Waits up to `timeout` until a socket is readable.
 pub fn wait(sockets: [&FrameSocket; 2], at_most: Duration) -> io::Result<()> {
     let mut polled = sockets.map(|s| libc::pollfd { fd: s.0.as_raw_fd(), events: libc::POLLIN, revents: 0 });
     let patience = libc::timespec {

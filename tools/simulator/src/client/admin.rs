@@ -1,5 +1,5 @@
-//! An administrator: makes the topics at the beginning, and moves partitions, changes min.insync.replicas, elects preferred leaders and deletes records from
-//! then on.
+//! The admin client. It creates the topics, and then reassigns partitions, changes `min.insync.replicas`,
+//! elects preferred leaders and deletes records.
 
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use coord::metadata::decide::NewTopic;
@@ -15,24 +15,22 @@ use crate::queues::DEAD_LETTER_TOPIC;
 use crate::settings::Workload;
 use crate::tiering::{CLONES, Variant};
 
-/// See the module.
 #[derive(Debug)]
 pub struct Admin {
     base: Base<()>,
     has_created: bool,
     attempts: u32,
     allows_unclean_election: bool,
-    /// How often it does something. µs; `None` if it only makes the topics.
+    /// The approximate interval between commands, or `None` if the client only creates the topics.
     pace_us: Option<u64>,
-    /// Whether it may let single replicas commit.
+    /// Whether the client may set `min.insync.replicas` to 1.
     lowers_min_insync: bool,
     deletes_records: bool,
-    /// It says which of the cluster's own topics there are.
+    /// Determines which internal topics are created.
     workload: Workload,
 }
 
 impl Admin {
-    /// See the fields.
     pub fn new(
         allows_unclean_election: bool,
         pace_us: Option<u64>,
@@ -61,7 +59,7 @@ impl Admin {
         self.has_created |= self.base.metadata.partitions.len() >= 5;
         if !self.has_created {
             self.base.wants_metadata = true;
-            // The chosen point may expire by a late write.
+            // A delayed write may expire the chosen restore point, so later attempts use the newest one.
             self.attempts += 1;
             match env.oracle.tiering.and_then(|variant| variant.restores_to_ms) {
                 Some(time_ms) => {
@@ -135,7 +133,7 @@ impl Admin {
         self.base.ask(to, (), Request::Admin(command), env);
     }
 
-    /// Deletes records of a partition, not those by which its producers are known.
+    /// Deletes records of a random partition, but keeps the last acknowledged batch of each producer.
     fn delete_records(&mut self, env: &mut ClientEnv<'_>) {
         let partitions: Vec<_> = self.base.metadata.data_partitions().cloned().collect();
         let Some(partition) = env.random.pick(&partitions).filter(|partition| partition.leader.is_some())

@@ -1,6 +1,6 @@
-//! What the leader of a classic group's generation gives to its members, in the bytes that the coordinator keeps without looking into them.
+//! The assignments that the leader of a classic group sends, which are opaque to the coordinator.
 //!
-//! They say of which generation they are, and of which leader's, so that a member notices when it gets something else.
+//! Each contains its generation and leader, so that a member can detect a wrong assignment.
 
 use bytes::Bytes;
 use storage::{PartitionId, TopicIdPartition};
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::share::Owned;
 use crate::message::{ClusterMetadata, Generation};
 
-/// What one member gets.
+/// The assignment of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub generation: i32,
@@ -17,7 +17,7 @@ pub(super) struct Assignment {
     pub partitions: Owned,
 }
 
-/// Gives all data partitions to the members, one after the other. Who gets more than others differs from generation to generation.
+/// Assigns all data partitions round-robin. The first member rotates with the generation.
 pub(super) fn assign(generation: &Generation, metadata: &ClusterMetadata) -> Vec<(String, Bytes)> {
     let mut partitions = vec![Owned::new(); generation.members.len()];
     let count = partitions.len().max(1);
@@ -48,7 +48,7 @@ impl Assignment {
         bytes.into()
     }
 
-    /// `None` if no leader has written this.
+    /// Returns `None` if the bytes are malformed.
     pub(super) fn decode(bytes: &[u8]) -> Option<Assignment> {
         let (generation, rest) = bytes.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;

@@ -1,8 +1,10 @@
-//! Members of one group of the classic protocol that share the data partitions among themselves, eagerly: each gives everything up before it joins again, and the
-//! leader of the generation assigns.
+//! A member of a classic group that consumes the data partitions. Rebalancing is eager: each member revokes
+//! all its partitions before it rejoins, and the group leader computes the assignment.
 //!
-//! A member is as honest as a [`super::Sharer`]. It owns nothing before it was heard in its generation: how long a session lasts from then on it knows. And it
-//! waits for what it has asked, also for long, unless the connection breaks; once faults have ended it waits for ever, so that a request that is forgotten is noticed.
+//! The member follows the same ownership rules as a [`super::ConsumerGroupMember`]. It owns no partitions
+//! until a heartbeat of its generation has succeeded, because only then does it know when its session can
+//! expire. JoinGroup and SyncGroup have a long timeout unless the connection breaks. After the faults have
+//! ended they have none, so that a request that the coordinator forgets is detected.
 
 use protocol::ErrorCode;
 
@@ -13,11 +15,10 @@ use crate::message::{ClassicAnswer, ClassicRequest, ClassicWish, Generation, Req
 use crate::oracle::Oracle;
 use crate::settings;
 
-/// The group of all of them.
 const GROUP: &str = "classics";
-/// The partition of `__consumer_offsets` in which it lives.
+/// The group's partition of `__consumer_offsets`.
 const HOME: usize = 0;
-/// How long it waits for others to join, or for their leader. µs.
+/// The timeout of JoinGroup and SyncGroup.
 const WAIT_TIMEOUT_US: u64 = settings::REBALANCE_TIMEOUT_MS as u64 * 1_000 + settings::REQUEST_TIMEOUT_US;
 
 #[derive(Debug, Clone, Copy)]
@@ -30,37 +31,35 @@ enum What {
 }
 
 impl What {
-    /// Whether the answer may depend on other members.
+    /// Whether the response may depend on other members.
     fn waits_for_others(self) -> bool {
         matches!(self, What::Join | What::Sync)
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct ClassicMember {
     share: Share,
     base: Base<Question<What>>,
-    /// Empty if it has none.
+    /// Empty until the coordinator assigns an id.
     member_id: String,
-    /// That it belongs to; `None` if it has to join.
+    /// `None` if the member has to join.
     generation: Option<Generation>,
     has_synced: bool,
-    /// What it has been told to own, if it has not got around to it.
+    /// The assignment that was received but not adopted yet.
     assignment: Option<Owned>,
-    /// Whether it was heard in its generation.
+    /// Whether a heartbeat has succeeded in this generation.
     is_heard: bool,
-    /// When the last heartbeat was sent that was answered, or it joined. µs.
+    /// When the last successful heartbeat was sent, or when the member joined.
     heard_us: u64,
     next_heartbeat_us: u64,
-    /// The last generation in which it was given something.
+    /// The last generation in which the member received an assignment.
     last_generation: i32,
-    /// It does nothing before: between two lives. µs.
+    /// The end of the downtime between two incarnations.
     rests_until_us: u64,
 }
 
 impl ClassicMember {
-    /// The member of that number.
     pub fn new(number: usize) -> Self {
         ClassicMember {
             share: Share::new(GROUP, number),
@@ -89,7 +88,8 @@ impl ClassicMember {
         next_turn_us(env)
     }
 
-    /// What was asked over a connection that has broken is not answered any more. Other requests have their time, in which members grow impatient now and then.
+    /// Abandons requests that have timed out or whose connection has broken. Occasionally abandons a
+    /// JoinGroup or SyncGroup early.
     fn give_up_requests(&mut self, env: &mut ClientEnv<'_>) {
         let (now_us, is_ending) = (env.now_us, env.is_ending);
         let is_impatient = !is_ending && env.random.one_in(200);
@@ -106,10 +106,10 @@ impl ClassicMember {
         }
     }
 
-    /// Of a request nobody knows what has become of it, or somebody else has to be asked.
+    /// Handles a request whose outcome is unknown, or that went to the wrong coordinator.
     fn is_lost(&mut self, what: What, env: &mut ClientEnv<'_>) {
         self.base.wants_metadata = true;
-        // A member that has not heard what it gets may ask again, or join again.
+        // After a failed SyncGroup, the member either retries it or rejoins.
         if matches!(what, What::Sync) && env.random.one_in(2) {
             self.drop_all(env);
         }
@@ -173,7 +173,7 @@ impl ClassicMember {
         self.base.ask_coordinator(what, home, Request::Classic(request), env);
     }
 
-    /// It leaves, or dies without a word, and comes back as somebody else. Whatever it waits for it waits for no more.
+    /// Leaves the group or crashes, and rejoins later as a new member. In-flight requests are abandoned.
     fn end_life(&mut self, env: &mut ClientEnv<'_>) {
         self.drop_all(env);
         if env.random.one_in(2)
@@ -192,7 +192,7 @@ impl ClassicMember {
         self.drop_all(env);
     }
 
-    /// It has to join again, and owns nothing until it has. Answers to what it has asked before do not concern it any more.
+    /// Revokes all partitions and abandons in-flight requests. The member has to rejoin.
     fn drop_all(&mut self, env: &mut ClientEnv<'_>) {
         self.share.drop_all(env);
         self.base.asked.clear();
@@ -224,7 +224,7 @@ impl ClassicMember {
                 env.oracle.count("members fenced", 1);
                 self.begin_life(env);
             }
-            // It keeps its id, as the client library does.
+            // The member keeps its id, like the client library.
             ErrorCode::ILLEGAL_GENERATION | ErrorCode::REBALANCE_IN_PROGRESS => self.drop_all(env),
             _ => self.is_lost(what, env),
         }
@@ -239,7 +239,7 @@ impl ClassicMember {
                 self.is_heard = true;
                 self.heard_us = question.asked_us.max(self.heard_us);
             }
-            (what, answer) => self.fail(format!("hears {answer:?} when it asks for {what:?}"), env),
+            (what, answer) => self.fail(format!("receives {answer:?} in response to {what:?}"), env),
         }
     }
 
@@ -247,7 +247,7 @@ impl ClassicMember {
         env.oracle.count("classic members joined", 1);
         let leads = generation.leader == self.member_id;
         if generation.member_id != self.member_id || leads != generation.members.contains(&self.member_id) {
-            self.fail(format!("is told of somebody else's generation: {generation:?}"), env);
+            self.fail(format!("receives another member's JoinGroup response: {generation:?}"), env);
         }
         if generation.id < self.last_generation {
             self.fail(format!("is back in generation {generation:?} after {}", self.last_generation), env);
@@ -279,7 +279,7 @@ impl ClassicMember {
         let number = self.share.number;
         if !self.has_synced || self.assignment.is_some() {
             let asked: Vec<What> = self.base.asked.values().map(|(_, question)| question.what).collect();
-            return Some(format!("member {number} of {GROUP} is not back, and waits for {asked:?}"));
+            return Some(format!("member {number} of {GROUP} has not rejoined, and waits for {asked:?}"));
         }
         self.share.unfinished(&self.base.metadata, oracle)
     }

@@ -1,8 +1,10 @@
-//! A consumer that reads every partition, from leaders and from followers, and sees everything from where it began once and in order.
+//! A consumer that reads every data partition, from leaders and followers. It must see each record after its
+//! start offset exactly once and in order.
 //!
-//! It begins where ListOffsets says, and before it reads in another leader epoch it asks the leader where the epoch of its position ended, as real clients do
-//! (KIP-320). If that is below its position, or not known, it would begin anew, and skip records or read them twice. Nothing that is committed gets lost here, so
-//! that must never happen.
+//! It starts at the offset that ListOffsets returns. Like a real client, it validates its position with the
+//! leader before it fetches in a new leader epoch (KIP-320). If the position's epoch is unknown or ended
+//! below the position, a real client would reset its offset and skip or reread records. No committed record
+//! is lost in the simulation, so that is a violation.
 
 use std::collections::BTreeMap;
 
@@ -13,31 +15,31 @@ use super::{Base, ClientEnv};
 use crate::message::{OffsetSpec, PartitionMetadata, Request, Response};
 use crate::oracle::Oracle;
 
-/// Where a consumer is in a partition.
+/// The fetch position in one partition.
 #[derive(Debug, Clone, Copy)]
 struct Position {
     offset: Offset,
-    /// That of the record before, or what the leader has named with the offset.
+    /// The leader epoch of the preceding record, or the epoch that ListOffsets returned.
     epoch: LeaderEpoch,
-    /// In which epoch a leader has last said that its log holds the position.
+    /// The leader epoch in which the position was last validated.
     validated_in: LeaderEpoch,
 }
 
-/// What a request was about: a partition, and its leader epoch as the consumer knew it.
+/// The partition of a request, and the leader epoch that was sent with it.
 type Asked = (TopicIdPartition, LeaderEpoch);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Consumer {
     base: Base<Asked>,
     positions: BTreeMap<TopicIdPartition, Position>,
-    /// Where it begins to read.
+    /// The equivalent of `auto.offset.reset`.
     reset: OffsetSpec,
     pace_us: u64,
 }
 
 impl Consumer {
-    /// A consumer that asks about so often. One that begins at the end forgets its positions now and then, and begins anew.
+    /// Creates a consumer that polls about every `interval_us`. With `OffsetSpec::Latest`, it occasionally
+    /// resets its positions.
     pub fn new(reset: OffsetSpec, pace_us: u64) -> Self {
         Consumer { base: Base::default(), positions: BTreeMap::new(), reset, pace_us }
     }

@@ -1,6 +1,8 @@
-//! A client of ZooKeeper: it keeps a session over connections that break, and now and then stands still for longer than the session lasts.
+//! A ZooKeeper client. It keeps its session across reconnects, and occasionally stalls for longer than the
+//! session timeout.
 //!
-//! It speaks the real wire protocol. [`work`] says what it asks, [`watches`] what it has to hear of.
+//! It uses the real wire protocol. [`workload`] generates its requests, and [`watches`] checks its watch
+//! events.
 
 mod watches;
 mod work;
@@ -21,27 +23,25 @@ use super::{Base, ClientEnv};
 use crate::message::{Request, Response, ZnodeTraffic};
 use crate::znodes::Answer;
 
-/// Requests without an answer, at most.
 const UNANSWERED_MAX: usize = 3;
 const WELL_FORMED: &str = "frames are written by the same code";
 
-/// See the module.
 #[derive(Debug)]
 pub struct Keeper {
     base: Base<()>,
     timeout_ms: i32,
     session: Session,
     connection: Option<Connection>,
-    /// Counts connections.
+    /// The number of connections opened so far, which is also the id of the current one.
     connections: u64,
-    /// It has held the lock and given it back since the faults have ended.
+    /// Whether the client has released the lock since the faults ended.
     is_finished: bool,
 }
 
-/// What ends with a session.
+/// The state that is discarded when a session ends.
 #[derive(Debug, Default)]
 struct Session {
-    /// 0 before it has begun.
+    /// 0 until the session is established.
     id: i64,
     password: Vec<u8>,
     last_zxid: i64,
@@ -54,7 +54,7 @@ struct Session {
 #[derive(Debug)]
 struct Connection {
     broker: BrokerId,
-    /// Who led the tree in truth when it was opened, and in which epoch.
+    /// The tree's leader and leader epoch in the committed metadata when the connection was opened.
     leadership: Option<(BrokerId, LeaderEpoch)>,
     life: Option<u64>,
     has_session: bool,
@@ -62,7 +62,6 @@ struct Connection {
     unanswered: VecDeque<Sent>,
 }
 
-/// A request on its way.
 #[derive(Debug)]
 struct Sent {
     frame: Bytes,
@@ -82,14 +81,14 @@ fn frame_of(xid: i32, request: &zk::Request<'_>) -> Bytes {
     writer.into_frame().into()
 }
 
-/// Who leads the tree in truth.
+/// The tree's leader and leader epoch in the latest committed metadata.
 fn leadership(env: &ClientEnv<'_>) -> Option<(BrokerId, LeaderEpoch)> {
     let partition = env.oracle.truth.topic(ZNODES_TOPIC)?.partitions.first()?;
     Some((partition.leader, partition.leader_epoch))
 }
 
 impl Keeper {
-    /// One whose sessions last so long.
+    /// Creates a client with the given session timeout.
     pub fn new(timeout_ms: i32) -> Self {
         Keeper {
             base: Base::default(),
@@ -127,7 +126,7 @@ impl Keeper {
         env.now_us + if env.random.one_in(3) { 100 } else { env.random.between(5_000, 80_000) }
     }
 
-    /// As ZooKeeper's own client does, it sends its watches without waiting for the answer.
+    /// Like ZooKeeper's own client, sends SetWatches without waiting for the connect response.
     fn connect(&mut self, env: &mut ClientEnv<'_>) {
         let known = self.base.metadata.partitions.iter().find(|partition| partition.topic == ZNODES_TOPIC);
         let leader = known.map(|partition| partition.leader).filter(|leader| leader.is_some());
@@ -144,7 +143,7 @@ impl Keeper {
         self.connection = Some(Connection {
             broker,
             leadership: leadership(env),
-            // Where nobody listens, the next turn finds the connection broken.
+            // If the broker is down, the next tick detects a broken connection.
             life: env.connection(broker).or(Some(0)),
             has_session: false,
             heard_us: env.now_us,
@@ -158,7 +157,7 @@ impl Keeper {
         }
     }
 
-    /// Gives up the connection, of which the broker knows nothing.
+    /// Drops the connection without notifying the broker.
     fn abandon(&mut self) -> Option<Connection> {
         self.base.wants_metadata = true;
         self.session.work.connection_lost();
@@ -180,7 +179,7 @@ impl Keeper {
         let Some(connection) = &mut self.connection else { return };
         let request = Request::Znodes(ZnodeTraffic::More(frame.clone()));
         if !env.is_ending && env.random.one_in(100) {
-            // It is stuck on its way, and arrives when the session may have another connection.
+            // The request is delayed, and may arrive after the session has reconnected.
             let delay_us = env.random.between(100_000, 400_000);
             env.late_requests.push((delay_us, connection.broker, self.connections, request));
             self.abandon();
@@ -224,8 +223,8 @@ impl Keeper {
             session.work.event(&event);
             return session.watches.event(&event, header.zxid, &env.oracle.znodes);
         }
-        let sent = connection.unanswered.pop_front().ok_or("an answer without a request")?;
-        // A leader that was replaced without knowing it promises nothing. Clocks are a little fast.
+        let sent = connection.unanswered.pop_front().ok_or("a response without a request")?;
+        // A response from a stale leader does not extend the session. The margin allows for clock drift.
         let is_leader = connection.leadership.is_some_and(|(leader, _)| leader == connection.broker);
         if is_leader && connection.leadership == leadership(env) && !session.is_closing {
             env.oracle.znodes.promise(session.id, sent.at_us + timeout_us * 99 / 100);
@@ -242,7 +241,7 @@ impl Keeper {
             return Ok(());
         }
         if env.oracle.znodes.is_alive(self.session.id) {
-            return Err("it is called expired, and has not ended".to_owned());
+            return Err("it is reported as expired, but has not ended".to_owned());
         }
         env.oracle.count("sessions ended", 1);
         self.session = Session::default();
@@ -251,12 +250,12 @@ impl Keeper {
     }
 
     pub(super) fn unfinished(&self) -> Option<String> {
-        (!self.is_finished).then(|| format!("the lock does not come to {:?}", self.session))
+        (!self.is_finished).then(|| format!("the lock was not acquired by {:?}", self.session))
     }
 }
 
 impl Session {
-    /// Checks an answer, and goes on from it. Whether the lock was given back.
+    /// Checks a response and updates the session. Returns whether the lock was released.
     fn answered(
         &mut self,
         sent: &Sent,
@@ -267,7 +266,7 @@ impl Session {
         let mut request = Reader::new(&sent.frame[LENGTH_BYTES..]);
         let RequestHeader { xid, kind } = RequestHeader::read(&mut request).expect(WELL_FORMED);
         if xid != header.xid || header.zxid < self.last_zxid {
-            return Err(format!("{header:?} answers request {xid}, after zxid {}", self.last_zxid));
+            return Err(format!("{header:?} is the response to request {xid}, after zxid {}", self.last_zxid));
         }
         self.last_zxid = header.zxid;
         let answer = Answer {

@@ -1,4 +1,5 @@
-//! The member of a group that commits offset after offset, and looks now and then whether they are kept.
+//! A client that commits increasing offsets for its own group, and occasionally fetches them to check that
+//! none is lost.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +13,24 @@ use crate::message::{OffsetOf, Request, Response};
 #[derive(Debug, Clone, Copy)]
 enum Asked {
     Commit(i64),
-    /// With the leader epoch of the coordinator at that time: one that has been replaced and does not know it yet may tell old news, as Kafka's do.
+    /// Holds the coordinator's epoch when the request was sent. As in Kafka, a stale coordinator may return
+    /// an old offset.
     Fetch(LeaderEpoch),
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Member {
     number: u64,
     base: Base<Asked>,
     next_offset: i64,
     committed: i64,
-    /// Commits of which nobody knows what became of them: a copy may yet arrive.
+    /// Commits with an unknown outcome, which may still take effect.
     unknown: BTreeSet<i64>,
     has_looked_at_end: bool,
 }
 
 impl Member {
-    /// The only member of the group of that number, which lives in the partition of that index.
+    /// `number` selects both the group and its partition of `__consumer_offsets`.
     pub fn new(number: u64) -> Self {
         Member {
             number,
@@ -84,7 +85,7 @@ impl Member {
                 self.committed = offset;
             }
             (Asked::Commit(offset), _) => {
-                // It may have been appended, and be committed yet.
+                // The record may have been appended, and may still be committed.
                 self.unknown.insert(offset);
                 self.base.wants_metadata = true;
             }
@@ -100,17 +101,17 @@ impl Member {
         self.has_looked_at_end |= env.is_ending;
         if found != self.committed && !self.unknown.contains(&found) {
             let text = format!(
-                "group-{} finds offset {found}; {} was acknowledged last, {:?} perhaps",
+                "group-{} finds offset {found}; {} was acknowledged last, {:?} are indeterminate",
                 self.number, self.committed, self.unknown
             );
             env.oracle.fail(None, text);
         }
-        // What somebody has been told stays.
+        // An offset that has been fetched must not be lost.
         self.committed = found;
         self.unknown.remove(&found);
     }
 
     pub(super) fn unfinished(&self) -> Option<String> {
-        (!self.has_looked_at_end).then(|| format!("group-{} has no answer to OffsetFetch", self.number))
+        (!self.has_looked_at_end).then(|| format!("group-{} has no response to OffsetFetch", self.number))
     }
 }

@@ -1,7 +1,7 @@
-//! Clients: what they know, what they ask, and what they conclude from the answers.
+//! Simulated clients, which send requests and have the oracle check the responses.
 //!
-//! A client knows what real ones know: metadata that may be old, and of a request without an answer nothing. Each has at its disposal a clock that strikes
-//! when it wants.
+//! Like a real client, each may have stale metadata and does not know the outcome of a request that gets no
+//! response. Each client schedules its own ticks.
 
 mod admin;
 mod assignment;
@@ -42,30 +42,27 @@ pub use stream_thread::StreamThread;
 pub use transactor::Transactor;
 pub use worker::Worker;
 
-/// What a client works with during one call.
+/// The context of one call into a client.
 pub struct ClientEnv<'a> {
     /// The virtual time.
     pub now_us: u64,
-    /// Chance.
     pub random: &'a mut Random,
-    /// Who knows what is right.
     pub oracle: &'a mut Oracle,
-    /// What is told of the run.
     pub trace: &'a mut Trace,
-    /// Requests to send.
+    /// Requests to send: destination, correlation id and request.
     pub requests: &'a mut Vec<(BrokerId, u64, Request)>,
-    /// Requests that are stuck on their way for so long, while others pass them. µs.
+    /// Requests that later ones may overtake. The first element is the delay in µs.
     pub late_requests: &'a mut Vec<(u64, BrokerId, u64, Request)>,
-    /// By which connection each broker can be reached; `None` if its process is down.
+    /// The current connection id of each broker, or `None` if it is down.
     pub connections: &'a [Option<u64>],
-    /// All brokers, for who knows nothing yet.
+    /// The number of brokers, for bootstrapping.
     pub brokers: i32,
-    /// Whether the faults are over: nothing new is begun, and what was begun is finished.
+    /// Whether the faults have ended. Clients then finish their work and start nothing new.
     pub is_ending: bool,
 }
 
 impl ClientEnv<'_> {
-    /// A key for a record, if a topic is compacted. Some are rare.
+    /// A random record key with a skewed distribution, or `None` if no data topic is compacted.
     fn key(&mut self) -> Option<Vec<u8>> {
         self.oracle
             .tiering
@@ -77,12 +74,12 @@ impl ClientEnv<'_> {
         BrokerId(self.random.below(self.brokers as u64) as i32)
     }
 
-    /// By which connection a broker can be reached. One that was used before and is another now has broken.
+    /// The current connection id of a broker. A changed id means that the earlier connection has broken.
     fn connection(&self, broker: BrokerId) -> Option<u64> {
         self.connections.get(broker.0 as usize).copied().flatten()
     }
 
-    /// A partition's leader epoch, in truth.
+    /// A partition's leader epoch in the latest committed metadata.
     fn leader_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
         let topic = self.oracle.truth.topic_by_id(id.topic_id);
         let partition = topic.and_then(|topic| topic.partition(id.partition));
@@ -90,13 +87,15 @@ impl ClientEnv<'_> {
     }
 }
 
-/// What all clients have: metadata, and requests that wait for their answers. `T` says what a request was.
+/// State common to all clients: cached metadata and in-flight requests. `T` is the context that is kept with
+/// a request.
 #[derive(Debug)]
 struct Base<T> {
     metadata: ClusterMetadata,
     wants_metadata: bool,
     metadata_asked_us: Option<u64>,
     next_number: u64,
+    /// The send time in µs and the context of each request, by correlation id.
     asked: BTreeMap<u64, (u64, T)>,
 }
 
@@ -113,7 +112,7 @@ impl<T> Default for Base<T> {
 }
 
 impl<T> Base<T> {
-    /// Asks somebody for metadata if that is wanted and nobody has been asked lately.
+    /// Requests metadata from a random broker if an update is needed and no recent request is in flight.
     fn refresh(&mut self, env: &mut ClientEnv<'_>) {
         let is_asked =
             self.metadata_asked_us.is_some_and(|at_us| env.now_us < at_us + settings::REQUEST_TIMEOUT_US / 4);
@@ -131,7 +130,8 @@ impl<T> Base<T> {
         self.next_number
     }
 
-    /// What a response answers; `None` if nobody waits for it any more, or it was metadata.
+    /// Completes a request and returns its context. Returns `None` for an abandoned request, and for a
+    /// metadata response, which updates the cache.
     fn answered(&mut self, number: u64, response: &Response) -> Option<T> {
         if let Response::Metadata(metadata) = response {
             self.wants_metadata = metadata.lacks_topics();
@@ -142,12 +142,12 @@ impl<T> Base<T> {
         self.asked.remove(&number).map(|(_, what)| what)
     }
 
-    /// Requests that have waited too long; what became of them nobody knows.
+    /// Removes and returns the timed-out requests, whose outcome is unknown.
     fn timed_out(&mut self, now_us: u64) -> Vec<T> {
         self.give_up(|asked_us, _| now_us > asked_us + settings::REQUEST_TIMEOUT_US)
     }
 
-    /// Requests that were asked then and are not worth waiting for.
+    /// Removes and returns the requests for which `is_lost(sent_us, context)` holds.
     fn give_up(&mut self, is_lost: impl Fn(u64, &T) -> bool) -> Vec<T> {
         let lost = self.asked.iter().filter(|(_, (asked_us, what))| is_lost(*asked_us, what));
         let lost: Vec<u64> = lost.map(|(number, _)| *number).collect();
@@ -155,24 +155,23 @@ impl<T> Base<T> {
     }
 }
 
-/// One client.
 #[derive(Debug)]
 pub enum Client {
     /// Sends batches to one partition.
     Producer(Producer),
-    /// Reads all partitions from their beginning.
+    /// Reads all data partitions.
     Consumer(Consumer),
     /// Commits offsets in a group.
     Member(Member),
-    /// Shares the partitions with others of its group.
+    /// A member of a consumer group (KIP-848).
     Sharer(Sharer),
-    /// The same by the classic protocol.
+    /// A member of a classic group.
     Classic(ClassicMember),
     /// Runs the tasks of a streams group.
     Streams(StreamThread),
     /// Copies records exactly once.
     Transactor(Transactor),
-    /// Reads what was committed, from anywhere.
+    /// Reads with `read_committed` from random offsets.
     Reader(Reader),
     /// Consumes in a share group.
     Worker(Worker),
@@ -180,12 +179,12 @@ pub enum Client {
     Keeper(Keeper),
     /// Registers and deletes schemas.
     Registrar(Registrar),
-    /// Makes topics and changes them.
+    /// Creates and alters topics.
     Admin(Admin),
 }
 
 impl Client {
-    /// Its clock strikes; answers when it is to strike again.
+    /// Runs the client's periodic work. Returns the time of its next tick, in µs.
     pub fn turn(&mut self, env: &mut ClientEnv<'_>) -> u64 {
         match self {
             Client::Producer(producer) => producer.turn(env),
@@ -203,7 +202,6 @@ impl Client {
         }
     }
 
-    /// An answer has come.
     pub fn response(&mut self, number: u64, response: Response, env: &mut ClientEnv<'_>) {
         match self {
             Client::Producer(producer) => producer.response(number, &response, env),
@@ -221,7 +219,7 @@ impl Client {
         }
     }
 
-    /// What it still waits for once faults have ended; `None` if nothing.
+    /// Describes the work that the client has yet to finish after the faults have ended, if any.
     pub fn unfinished(&self, oracle: &Oracle) -> Option<String> {
         match self {
             Client::Producer(producer) => producer.unfinished(),

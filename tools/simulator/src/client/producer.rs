@@ -1,4 +1,4 @@
-//! An idempotent producer with acks=all, up to five batches in flight, and retries without end.
+//! An idempotent producer with acks=all, up to five batches in flight, and unlimited retries.
 
 use std::collections::VecDeque;
 
@@ -25,37 +25,35 @@ pub fn sequence_after(sequence: i32, count: i32) -> i32 {
 
 #[derive(Debug)]
 struct Batch {
-    /// How many batches were made after it.
+    /// The number of batches that were created after this one.
     successors: usize,
     base_sequence: i32,
     bytes: Bytes,
     invoked_us: u64,
-    /// The request that carries it at present.
+    /// The correlation id of the batch's in-flight request, if any.
     number: Option<u64>,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Producer {
     producer_id: i64,
-    /// Which of the data partitions, counted through all topics.
+    /// The index of the target among the data partitions of all topics.
     index: u64,
     partition: Option<TopicIdPartition>,
     base: Base<()>,
     next_sequence: i32,
     batches: VecDeque<Batch>,
-    /// Everything is sent anew then.
+    /// The end of the retry backoff.
     resend_us: Option<u64>,
     pace_us: u64,
-    /// It makes no batches from then on.
+    /// The time after which no new batches are created.
     quiet_from_us: Option<u64>,
-    /// Whether the leader has taken a batch since something went wrong last. Before that one batch goes at a time: a leader that does not know a producer takes whatever
-    /// it sees first, as Kafka's do.
+    /// Whether the leader has accepted a batch since the last failure. Until then only one batch is in flight
+    /// because, as in Kafka, a leader accepts any sequence number from an unknown producer.
     is_confirmed: bool,
 }
 
 impl Producer {
-    /// A producer for the partition of that index.
     pub fn new(producer_id: i64, index: u64, pace_us: u64, quiet_from_us: Option<u64>) -> Self {
         Producer {
             producer_id,
@@ -85,7 +83,8 @@ impl Producer {
         }
         let is_quiet = env.is_ending || self.quiet_from_us.is_some_and(|from_us| env.now_us >= from_us);
         env.oracle.quiet_producers.extend((is_quiet && self.batches.is_empty()).then_some(self.producer_id));
-        // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still remember its batch.
+        // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still
+        // remember its batch.
         let has_room = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT);
         if !is_quiet && self.partition.is_some() && has_room {
             self.batches.iter_mut().for_each(|batch| batch.successors += 1);
@@ -116,7 +115,7 @@ impl Producer {
         Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, number: None }
     }
 
-    /// Something went wrong: all batches that are not acknowledged go again, in order, after a rest and with fresh metadata.
+    /// Schedules a retry of all unacknowledged batches, in order, after a backoff and with fresh metadata.
     fn start_over(&mut self, env: &mut ClientEnv<'_>) {
         self.base.asked.clear();
         self.batches.iter_mut().for_each(|batch| batch.number = None);
@@ -152,9 +151,9 @@ impl Producer {
         match outcome {
             Ok(base_offset) => self.acknowledged(at, *base_offset, env),
             Err(code) if at == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
-                // Everything before it was acknowledged, so any leader must have it.
+                // All earlier batches were acknowledged, so every leader must have them.
                 let text = format!(
-                    "producer {} is told that {} is out of order",
+                    "producer {} gets an out-of-order error for sequence {}",
                     self.producer_id, self.batches[0].base_sequence
                 );
                 env.oracle.fail(self.partition, text);
@@ -164,9 +163,9 @@ impl Producer {
     }
 
     fn acknowledged(&mut self, at: usize, base_offset: Offset, env: &mut ClientEnv<'_>) {
-        let batch = self.batches.remove(at).expect("it was found");
+        let batch = self.batches.remove(at).expect("the index is valid");
         self.is_confirmed = true;
-        let id = self.partition.expect("it was sent somewhere");
+        let id = self.partition.expect("a sent batch has a partition");
         let sequence = (self.producer_id, batch.base_sequence);
         env.oracle.acknowledged(id, base_offset, sequence, (batch.invoked_us, env.now_us));
     }

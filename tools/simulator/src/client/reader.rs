@@ -1,5 +1,5 @@
-//! A consumer of ended transactions (`isolation.level=read_committed`): it begins anywhere in a partition, leaves out what real clients leave out, and begins
-//! elsewhere after a while.
+//! A consumer with `isolation.level=read_committed`. It starts at a random offset, filters aborted records
+//! like a real client, and occasionally seeks to another random offset.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,6 @@ use super::{Base, ClientEnv};
 use crate::message::{PartitionMetadata, Request, Response};
 use crate::oracle::Oracle;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Reader {
     base: Base<TopicIdPartition>,
@@ -17,7 +16,6 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// It has yet to begin.
     pub fn new() -> Self {
         Reader::default()
     }
@@ -61,7 +59,7 @@ impl Reader {
                     *position = last.span.end_offset;
                 }
             }
-            // It was chosen without a look at where the log begins.
+            // The random position may be below the log start offset.
             Response::OutOfRange(log_start) => *position = *log_start,
             _ => self.base.wants_metadata = true,
         }
@@ -72,6 +70,6 @@ impl Reader {
             oracle.history(**id).is_some_and(|history| **position < history.end())
         };
         let (id, position) = self.positions.iter().find(is_behind)?;
-        Some(format!("a reader of committed records has read {id} up to {position} only"))
+        Some(format!("a read_committed consumer has read {id} up to {position} only"))
     }
 }

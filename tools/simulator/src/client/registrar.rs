@@ -1,25 +1,24 @@
-//! A node's copy of the schema registry. It registers and deletes schemas through any broker, and sometimes starts from nothing.
+//! A node's copy of the schema registry. It registers and deletes schemas through a random broker, and
+//! occasionally discards its state and reloads it.
 
 use schemas::registry::{Placement, Record, Replica, Schema, Selector};
 
 use super::{Base, ClientEnv};
 use crate::message::{Request, Response};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Registrar {
-    /// When the request was sent, whether it only reads, and whether the faults were over.
+    /// The context of a request: its send time in µs, whether it is a read, and whether the faults had ended.
     base: Base<(u64, bool, bool)>,
     number: i32,
     replica: Replica,
-    /// When its last committed write, or read that reached the end, was sent.
+    /// The send time of the last committed write, or of the last read that reached the log end.
     proven_us: u64,
     has_final_write: bool,
     is_finished: bool,
 }
 
 impl Registrar {
-    /// It has read nothing yet.
     pub fn new(number: i32) -> Self {
         Registrar { number, ..Registrar::default() }
     }
@@ -79,6 +78,6 @@ impl Registrar {
     }
 
     pub(super) fn unfinished(&self) -> Option<String> {
-        (!self.is_finished).then(|| format!("registrar {} cannot change the schema registry", self.number))
+        (!self.is_finished).then(|| format!("client {} cannot change the schema registry", self.number))
     }
 }

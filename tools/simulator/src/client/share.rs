@@ -1,4 +1,5 @@
-//! What members have in common that share the data partitions: where their coordinator is, what each of them owns, and what it does as the owner.
+//! Code common to the members of classic, consumer and streams groups: coordinator lookup, partition
+//! ownership, and offset commits and fetches.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +12,14 @@ use crate::message::{ClusterMetadata, OFFSETS_TOPIC, OffsetOf, Request, Response
 use crate::oracle::Oracle;
 use crate::settings;
 
-/// A member drops everything so long before the coordinator may take it for dead: clocks go differently fast. µs.
+/// A member revokes its partitions this long before its session can expire, to allow for clock drift.
 const CAUTION_US: u64 = 45_000;
-/// Between two heartbeats, at least. µs.
+/// The minimum interval between heartbeats.
 const HEARTBEAT_US: u64 = 80_000;
 
-/// Partitions of one owner.
 pub(super) type Owned = BTreeSet<TopicIdPartition>;
 
-/// The partition in which a group lives, and who leads it.
+/// A group's partition of `__consumer_offsets`, and its leader.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Home {
     pub id: TopicIdPartition,
@@ -27,7 +27,8 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// In the partition of that index of `__consumer_offsets`, as far as it is known.
+    /// Looks up partition `index` of `__consumer_offsets` in the cached metadata. Returns `None` if no leader
+    /// is known.
     pub fn find(metadata: &ClusterMetadata, index: usize) -> Option<Home> {
         let mut partitions = metadata.partitions.iter().filter(|partition| partition.topic == OFFSETS_TOPIC);
         let home = partitions.nth(index)?;
@@ -35,13 +36,13 @@ impl Home {
     }
 }
 
-/// A question to a coordinator.
+/// The context of an in-flight request to a coordinator.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question<W> {
     pub asked_us: u64,
-    /// Of the coordinator at that time. One that has been replaced and does not know it yet tells old news.
+    /// The coordinator's epoch when the request was sent. A response from an earlier epoch may be stale.
     pub epoch: LeaderEpoch,
-    /// Which broker was asked, and over which connection.
+    /// The destination broker and the connection id.
     pub to: (BrokerId, Option<u64>),
     pub what: W,
 }
@@ -59,24 +60,23 @@ impl<W> Base<Question<W>> {
 }
 
 impl<W> Question<W> {
-    /// The same question, told otherwise.
     pub fn with<V>(&self, what: V) -> Question<V> {
         Question { asked_us: self.asked_us, epoch: self.epoch, to: self.to, what }
     }
 }
 
-/// What an owner asks.
+/// A request for the offset of an owned partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Work {
     Commit(TopicIdPartition, i64),
     Fetch(TopicIdPartition),
 }
 
-/// What one member owns.
+/// The partitions that one member owns.
 #[derive(Debug)]
 pub(super) struct Share {
     pub group: &'static str,
-    /// Which member of the group.
+    /// The member's index in the group.
     pub number: usize,
     owned: Owned,
 }
@@ -90,7 +90,7 @@ impl Share {
         &self.owned
     }
 
-    /// Owns these from now on, and nothing else.
+    /// Replaces the owned partitions, and reports them to the oracle.
     pub fn owns(&mut self, owned: Owned, env: &mut ClientEnv<'_>) {
         self.owned = owned;
         env.oracle.owns(self.group, self.number, &self.owned);
@@ -100,7 +100,7 @@ impl Share {
         self.owns(Owned::new(), env);
     }
 
-    /// Commits an offset of a partition that it owns, in the name of that member and its epoch, or looks for the one that is committed.
+    /// Builds an offset commit or fetch for a random owned partition. `member` is the member id and epoch.
     pub fn work(
         &self,
         metadata: &ClusterMetadata,
@@ -120,14 +120,14 @@ impl Share {
         Some((Work::Commit(id, offset), Request::CommitOffset(of, offset, member)))
     }
 
-    /// What is missing while not every partition has an owner in the group.
+    /// Returns a description unless every partition has an owner in the group.
     pub fn unfinished(&self, metadata: &ClusterMetadata, oracle: &Oracle) -> Option<String> {
         let (owned, all) = (oracle.owned_partitions(self.group), metadata.data_partitions().count());
         (owned != all)
             .then(|| format!("of {all} partitions {owned} have an owner in the group {}", self.group))
     }
 
-    /// What has come of it. Answers whether that is known.
+    /// Reports the outcome of an offset request to the oracle. Returns whether the request succeeded.
     pub fn worked(&self, question: &Question<Work>, response: &Response, env: &mut ClientEnv<'_>) -> bool {
         match (question.what, response) {
             (Work::Commit(id, offset), Response::OffsetCommitted(ErrorCode::NONE)) => {
@@ -147,17 +147,17 @@ impl Share {
     }
 }
 
-/// Whether the coordinator may soon take a member for dead that it heard then, or may have. µs.
+/// Whether the session may expire soon, given the send time of the last successful heartbeat.
 pub(super) fn is_silent(heard_us: u64, now_us: u64) -> bool {
     now_us + CAUTION_US > heard_us + settings::GROUP_SESSION_MS as u64 * 1_000
 }
 
-/// When the next heartbeat is due after one that is sent now. µs.
+/// The time of the next heartbeat, if one is sent now.
 pub(super) fn next_heartbeat_us(env: &mut ClientEnv<'_>) -> u64 {
     env.now_us + env.random.between(HEARTBEAT_US, 2 * HEARTBEAT_US)
 }
 
-/// When a member's clock strikes next: often enough to notice in time that nobody hears it. µs.
+/// The time of a member's next tick, which is early enough to detect an expiring session.
 pub(super) fn next_turn_us(env: &mut ClientEnv<'_>) -> u64 {
     env.now_us + env.random.between(10_000, 30_000)
 }

@@ -1,7 +1,9 @@
-//! Members of one group that share the data partitions among themselves (KIP-848), and commit offsets of what they own.
+//! A member of a consumer group (KIP-848) that subscribes to the data topics and commits offsets for its
+//! partitions.
 //!
-//! A member is honest: it gives partitions up before it says that it has, uses nothing that it was not given, and drops everything when it is fenced, or has not
-//! been heard for as long as a session lasts. So a partition has one owner at any time.
+//! It revokes partitions before it reports the revocation, uses only assigned partitions, and revokes all of
+//! them when it is fenced or its session may have expired. A partition must therefore have at most one owner
+//! at any time.
 
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
@@ -11,9 +13,8 @@ use super::{Base, ClientEnv};
 use crate::message::{GroupHeartbeat, Request, Response};
 use crate::oracle::Oracle;
 
-/// The group of all of them.
 const GROUP: &str = "sharers";
-/// The partition of `__consumer_offsets` in which it lives.
+/// The group's partition of `__consumer_offsets`.
 const HOME: usize = 1;
 
 #[derive(Debug, Clone, Copy)]
@@ -22,27 +23,25 @@ enum What {
     Work(Work),
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Sharer {
     share: Share,
     base: Base<Question<What>>,
-    /// Each life has a member id of its own.
+    /// Each incarnation has its own member id.
     life: u64,
     member_epoch: i32,
-    /// What it has been told to own, if it has not got around to it.
+    /// The assignment that was received but not adopted yet.
     assignment: Option<Owned>,
-    /// The next heartbeat says everything: when joining, and after an answer did not come.
+    /// Whether the next heartbeat includes all fields, as it does when joining and after a failed heartbeat.
     says_all: bool,
-    /// When the last heartbeat was sent that was answered. µs.
+    /// When the last successful heartbeat was sent.
     heard_us: u64,
     next_heartbeat_us: u64,
-    /// It does nothing before: between two lives. µs.
+    /// The end of the downtime between two incarnations.
     rests_until_us: u64,
 }
 
 impl Sharer {
-    /// The member of that number.
     pub fn new(number: usize) -> Self {
         Sharer {
             share: Share::new(GROUP, number),
@@ -113,7 +112,7 @@ impl Sharer {
 
     fn send_heartbeat(&mut self, member_epoch: i32, home: Home, env: &mut ClientEnv<'_>) {
         if self.says_all {
-            // The answer will say everything again.
+            // The response will repeat the full assignment.
             self.assignment = None;
         }
         let heartbeat = GroupHeartbeat {
@@ -121,14 +120,14 @@ impl Sharer {
             group: GROUP.to_owned(),
             member_id: self.member_id(),
             member_epoch,
-            // Who is about to take on partitions does not say that it owns none: that would give them up.
+            // A report would release the partitions that the member is about to adopt.
             owned: self.assignment.is_none().then(|| self.share.owned().iter().copied().collect()),
             says_all: self.says_all,
         };
         self.base.ask_coordinator(What::Heartbeat, home, Request::GroupHeartbeat(heartbeat), env);
     }
 
-    /// It leaves, or dies without a word, and comes back as somebody else.
+    /// Leaves the group or crashes, and rejoins later as a new member.
     fn end_life(&mut self, env: &mut ClientEnv<'_>) {
         if env.random.one_in(2)
             && let Some(home) = self.home()

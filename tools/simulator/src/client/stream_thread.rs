@@ -1,6 +1,8 @@
-//! A member of a streams group (KIP-1071). It runs active and standby tasks, and commits the offsets of the active ones.
+//! A member of a streams group (KIP-1071). It runs active and standby tasks, and commits the offsets of the
+//! active ones.
 //!
-//! It takes a while to adopt an assignment, and drops all tasks when it is fenced or its session may have expired.
+//! It takes a while to adopt an assignment, and drops all tasks when it is fenced or its session may have
+//! expired.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,6 @@ enum Sent {
     Work(Work),
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct StreamThread {
     share: Share,
@@ -36,7 +37,7 @@ pub struct StreamThread {
     incarnation: u64,
     member_epoch: i32,
     running: Tasks,
-    /// The assignment that it has yet to adopt.
+    /// The assignment that was received but not adopted yet.
     pending: Option<Tasks>,
     /// When the last accepted heartbeat was sent.
     accepted_us: u64,

@@ -1,7 +1,9 @@
-//! A copier that reads records, writes others that are made of them to several partitions, and commits how far it has read, all in one transaction (exactly-once).
+//! A transactor: an exactly-once consume-transform-produce client. In one transaction, it writes to several
+//! partitions and commits its input offset.
 //!
-//! It crashes at any point and comes back under the same transactional id. Often its former processes go on for a while and do not know that they have been
-//! replaced. A few of its requests are stuck somewhere on their way: it gives them up, asks again over another connection, and they arrive later all the same.
+//! It crashes at any point and restarts with the same transactional id. Earlier instances often keep running
+//! as zombies. Some requests are delayed: the client times out and retries on another connection, and the
+//! original still arrives later.
 
 mod instance;
 mod plan;
@@ -12,20 +14,20 @@ use self::instance::Instance;
 use super::ClientEnv;
 use crate::message::Response;
 
-/// Processes that live at the same time, at most.
+/// The maximum number of concurrent instances.
 const INSTANCES_MAX: usize = 3;
-/// Each process has so many numbers for its requests.
+/// The size of each instance's range of correlation ids.
 const NUMBERS: u64 = 1 << 32;
 
-/// The version of the transaction protocol in which each transaction has an epoch of its own (KIP-890).
+/// The version of the transaction protocol that bumps the epoch with each transaction (KIP-890).
 const EPOCH_PER_TRANSACTION: i16 = 2;
 
-/// What stays the same from process to process.
+/// The settings that all instances of a transactor share.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Character {
-    /// Which transactor.
+    /// The transactor's index.
     number: u32,
-    /// The version of the transaction protocol that it speaks.
+    /// The version of the transaction protocol.
     version: i16,
 }
 
@@ -39,18 +41,17 @@ impl Character {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Transactor {
     character: Character,
-    /// The last one is the latest.
+    /// The running instances, oldest first.
     instances: Vec<Instance>,
     started: u32,
 }
 
 impl Transactor {
-    /// The transactor of that number, which speaks that version of the transaction protocol.
-    /// It has had so many processes already.
+    /// Creates a transactor that uses `version` of the transaction protocol. Its instances are numbered from
+    /// `started + 1`.
     pub fn new(number: u32, version: i16, started: u32) -> Self {
         Transactor { character: Character { number, version }, instances: Vec::new(), started }
     }
@@ -89,32 +90,32 @@ impl Transactor {
 
     pub(super) fn unfinished(&self) -> Option<String> {
         let text = match self.instances.is_empty() {
-            true => "it has yet to begin anew".to_owned(),
+            true => "it has not restarted".to_owned(),
             false => self.instances.iter().find_map(Instance::unfinished)?,
         };
         Some(format!("{}: {text}", self.character.transactional_id()))
     }
 }
 
-/// What a request was about.
+/// A step of the consume-transform-produce loop, which takes one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
-    /// InitProducerId; with what it is, if it wants to go on (KIP-360).
+    /// InitProducerId, with the current producer id and epoch to request an epoch bump (KIP-360).
     Begin(Option<Producer>),
-    /// How far the input is worked off.
+    /// OffsetFetch for the input position.
     FindPosition,
-    /// The input.
+    /// Fetch from the input partition.
     Read,
     /// AddPartitionsToTxn.
     AddPartitions,
-    /// One of the transaction's batches.
+    /// Produce for the transaction's batch at this index.
     Write(usize),
     /// AddOffsetsToTxn.
     AddOffsets,
     /// TxnOffsetCommit.
     CommitOffset,
-    /// OffsetCommit, outside of the transaction: the input is to be worked off once more.
+    /// OffsetCommit outside the transaction, which rewinds the group so that the input is processed again.
     SetBack,
-    /// EndTxn: committed or aborted.
+    /// EndTxn: `true` commits and `false` aborts.
     End(bool),
 }

@@ -1,4 +1,4 @@
-//! A member of the share group. It fetches from all partitions, whatever its assignment.
+//! A member of the share group. It fetches from all data partitions, regardless of its assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,22 +16,21 @@ const HEARTBEAT_INTERVAL_US: u64 = 400_000;
 /// This member renews its locks for a second or two before it finishes records.
 const SLOW_MEMBER: usize = 3;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Worker {
     number: usize,
-    /// A request is about a partition, or about the group.
+    /// The context of a request is its partition, or `None` for an admin request.
     base: Base<Option<TopicIdPartition>>,
     held: BTreeMap<TopicIdPartition, BTreeSet<i64>>,
-    /// Where the held records are locked. Acknowledgements go there even if the leader has changed.
+    /// The broker that holds the locks of each partition. Acknowledgements go there even if the leader has
+    /// changed.
     sources: BTreeMap<TopicIdPartition, BrokerId>,
     next_heartbeat_us: u64,
-    /// What the coordinator reported last.
+    /// The number of finished records in each partition, as last reported by the coordinator.
     finished: Vec<(TopicIdPartition, i64)>,
 }
 
 impl Worker {
-    /// It has yet to join.
     pub fn new(number: usize) -> Self {
         Worker { number, ..Worker::default() }
     }

@@ -1,4 +1,5 @@
-//! Requests of the admin client. Like the broker's handlers, they submit a decision to the active controller and wait until it is applied.
+//! Requests of the admin client. Like the broker's handlers, they submit a decision to the active controller
+//! and wait until it is applied.
 
 use std::rc::Rc;
 
@@ -38,7 +39,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
                 default_partitions: 1,
                 default_replication_factor: 3,
             };
-            // All or nothing: clients take a partial set of topics for the whole.
+            // All or nothing, because clients would mistake a partial set of topics for the complete one.
             let created = submit(shard, move |image, context| {
                 let decision = create_topics(image, &topics, options, context)?;
                 let mut errors = decision.reply.iter().filter_map(|(_, outcome)| outcome.as_ref().err());

@@ -1,4 +1,5 @@
-//! What members of classic groups ask: their messages become requests of the protocol, and the coordinator's replies what they hear.
+//! Translates between the messages of classic group members and the coordinator's Kafka requests and
+//! responses.
 
 use std::rc::Rc;
 
@@ -16,18 +17,19 @@ use crate::message::{ClassicAnswer, ClassicRequest, ClassicWish, Generation};
 use crate::settings;
 use crate::shard::{ClientRequest, Shard};
 
-/// Version of JoinGroup that these clients send: their first one brings an id only (KIP-394).
+/// Version of JoinGroup that these clients send. The first request only obtains a member id (KIP-394).
 const JOIN_VERSION: i16 = 9;
 /// Version of SyncGroup, and of LeaveGroup, that these clients send.
 const SYNC_VERSION: i16 = 5;
 /// Version of Heartbeat that these clients send.
 const HEARTBEAT_VERSION: i16 = 4;
-/// The assignor that all members have.
+/// The assignor that all members support.
 const PROTOCOL: &str = "range";
-/// A subscription of version 1 as the client library writes it: t0 and t1, neither user data nor owned partitions.
+/// A subscription of version 1 as the client library writes it: t0 and t1, neither user data nor owned
+/// partitions.
 const SUBSCRIPTION: &[u8] = b"\x00\x01\x00\x00\x00\x02\x00\x02t0\x00\x02t1\xff\xff\xff\xff\x00\x00\x00\x00";
 
-/// A member of a classic group wants something.
+/// Submits a classic member's request to its coordinator.
 pub(super) fn classic_request(shard: &Rc<Shard>, sender: ClientRequest, request: ClassicRequest) {
     let api_version = match request.wish {
         ClassicWish::Join => JOIN_VERSION,
@@ -97,7 +99,7 @@ fn ask(core: &mut GroupCoordinator, context: &RequestContext<'_>, request: &Clas
     }
 }
 
-/// What a member hears.
+/// Converts the coordinator's reply to the simulated client's response.
 pub(super) fn classic_answer(reply: GroupReply) -> Result<ClassicAnswer, ErrorCode> {
     let (error_code, answer) = match reply {
         GroupReply::JoinGroup(reply) if ErrorCode(reply.error_code) == ErrorCode::MEMBER_ID_REQUIRED => {
@@ -109,7 +111,7 @@ pub(super) fn classic_answer(reply: GroupReply) -> Result<ClassicAnswer, ErrorCo
         }
         GroupReply::Heartbeat(reply) => (reply.error_code, ClassicAnswer::Fine),
         GroupReply::LeaveGroup(reply) => (reply.error_code, ClassicAnswer::Fine),
-        reply => unreachable!("nobody asks for {reply:?}"),
+        reply => unreachable!("unexpected reply {reply:?}"),
     };
     if error_code == 0 { Ok(answer) } else { Err(ErrorCode(error_code)) }
 }

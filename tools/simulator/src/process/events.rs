@@ -1,4 +1,5 @@
-//! Passes what the shard reports about the quorum, its replicas and its logs to other brokers, clients and the oracle.
+//! Passes the shard's events about the quorum, its replicas and its logs to other brokers, clients and the
+//! oracle.
 
 use broker_engine::replication::Host;
 use coord::metadata::decode_entry;
@@ -80,7 +81,7 @@ impl Process {
                 env.oracle.queue_event(seen);
             }
             Event::Count(what) => env.oracle.count(what, 1),
-            // The last one is looked at before.
+            // `Machine::next_event` has already handled these.
             Event::Created(..)
             | Event::Appended(..)
             | Event::Durable(..)
@@ -112,7 +113,7 @@ impl Process {
             .shard
             .log(id)
             .map(|log| storage::LogOffsets { log_start_offset: log.local_start_offset(), ..log.offsets() });
-        // It may have gone on since.
+        // The high watermark may have advanced since the event.
         if let Some(offsets) = offsets.filter(|offsets| offsets.high_watermark == high_watermark)
             && let Some(known) = env.shard.known(id)
         {
@@ -130,7 +131,8 @@ impl Process {
         }
     }
 
-    /// Retention, DeleteRecords or a leader may have moved where the log begins.
+    /// Updates and checks the log start offset, which retention, DeleteRecords or the leader may have
+    /// advanced.
     fn follow_log_start(&self, id: TopicIdPartition, env: &mut Env<'_>) {
         if let Some(start) = env.shard.follow_log_start(id) {
             env.oracle.log_begins(id, self.id, start);

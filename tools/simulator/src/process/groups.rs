@@ -1,4 +1,4 @@
-//! What members of groups ask: their messages become requests of the protocol, and what the coordinators answer becomes what members hear.
+//! Translates between the messages of group members and the coordinator's Kafka requests and responses.
 
 use std::rc::Rc;
 
@@ -23,10 +23,10 @@ use crate::shard::{ClientRequest, Shard};
 const COMMIT_VERSION: i16 = 9;
 /// Version of ConsumerGroupHeartbeat and StreamsGroupHeartbeat that these clients send.
 pub(super) const HEARTBEAT_VERSION: i16 = 1;
-/// Longer than a session: who is heard gives up what it is told to in time.
+/// Longer than a session, so that a member that sends heartbeats always revokes in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
-/// How coordinators see the simulated clients, which may do everything.
+/// The request context of a simulated client, which has all permissions.
 pub(super) fn context(api_version: i16, now: Now, token: ReplyToken) -> RequestContext<'static> {
     RequestContext {
         api_version,
@@ -38,7 +38,7 @@ pub(super) fn context(api_version: i16, now: Now, token: ReplyToken) -> RequestC
     }
 }
 
-/// Has a coordinator decide on a request, and tells the client what it answers.
+/// Submits a request to a group coordinator, and sends its response to the client.
 pub(super) fn ask_coordinator(
     shard: &Rc<Shard>,
     home: TopicIdPartition,
@@ -57,7 +57,7 @@ pub(super) fn ask_coordinator(
     }));
 }
 
-/// What a client hears that has asked the coordinator of this epoch.
+/// Converts the reply of a coordinator with leader epoch `epoch` to the client's response.
 fn response(reply: GroupReply, epoch: LeaderEpoch) -> Response {
     match reply {
         GroupReply::OffsetCommit(reply) => {
@@ -71,7 +71,7 @@ fn response(reply: GroupReply, epoch: LeaderEpoch) -> Response {
     }
 }
 
-/// A group commits an offset, if it has members in the name of one with its epoch.
+/// Handles OffsetCommit. `member` is the member id and epoch, if the group has members.
 pub(super) fn commit_offset(
     shard: &Rc<Shard>,
     sender: ClientRequest,
@@ -102,7 +102,7 @@ pub(super) fn commit_offset(
     });
 }
 
-/// A member of a consumer group is there.
+/// Handles ConsumerGroupHeartbeat.
 pub(super) fn heartbeat(shard: &Rc<Shard>, sender: ClientRequest, heartbeat: GroupHeartbeat) {
     ask_coordinator(shard, heartbeat.home, sender, HEARTBEAT_VERSION, move |core, context| {
         let owned = heartbeat.owned.map(|owned| {
@@ -127,7 +127,7 @@ pub(super) fn heartbeat(shard: &Rc<Shard>, sender: ClientRequest, heartbeat: Gro
     });
 }
 
-/// Looks for the offset that a group has committed; for one that stays whatever becomes of open transactions, if `stable` says so.
+/// Handles OffsetFetch. With `require_stable`, it fails while an open transaction may change the offset.
 pub(super) fn fetch_offset(shard: &Rc<Shard>, (client, number): ClientRequest, of: OffsetOf, stable: bool) {
     let shard_of_answer = Rc::clone(shard);
     shard.spawn(Box::pin(async move {
@@ -155,7 +155,7 @@ pub(super) fn fetch_offset(shard: &Rc<Shard>, (client, number): ClientRequest, o
     }));
 }
 
-/// What a member hears.
+/// Extracts the member epoch and the new assignment, if any.
 fn heartbeat_answer(
     reply: &ConsumerGroupHeartbeatResponse<'_>,
 ) -> Result<(i32, Option<Vec<TopicIdPartition>>), ErrorCode> {

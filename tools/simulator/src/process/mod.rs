@@ -1,12 +1,13 @@
-//! One life of a broker: what connects the real broker code in its shard with the simulated world.
+//! One incarnation of a broker, which connects the real broker code in its shard to the simulated world.
 //!
-//! - [`events`]: what the shard reports about the quorum, its replicas and its logs;
+//! - [`events`]: the shard's events about the quorum, its replicas and its logs;
 //! - [`admin`]: requests of the admin client;
-//! - [`serve`]: requests of producers and consumers;
-//! - [`groups`]: what members of groups ask their coordinators; [`classic`]: those of classic groups;
-//! - [`transactions`]: what producers ask that write in transactions.
+//! - [`requests`]: dispatch, and requests of producers and consumers;
+//! - [`groups`], [`classic`], `queues`: requests of group members;
+//! - [`transactions`]: requests of transactional producers.
 //!
-//! A process knows its own disks and nothing else of the world: everything comes in through [`Process::handle`] and leaves as [`Out`].
+//! A process can access only its own disks. All input arrives through [`Process::handle`], and all output
+//! leaves as an [`Action`].
 
 mod admin;
 mod classic;
@@ -30,7 +31,7 @@ use super::settings::{self, Settings};
 use super::shard::Logs;
 use super::trace::Trace;
 
-/// A clock that is wrong: it began at another time, and goes too fast or too slow.
+/// A node's clock, with a random offset and drift.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     offset_ms: i64,
@@ -38,7 +39,6 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// One of many.
     pub fn new(random: &mut Random) -> Self {
         Clock {
             offset_ms: random.between(1_000_000, 1_060_000) as i64,
@@ -46,67 +46,61 @@ impl Clock {
         }
     }
 
-    /// What the clock shows, in ms.
+    /// The clock's reading at the virtual time `now_us`.
     pub fn now_ms(&self, now_us: u64) -> MonotonicMs {
         let now_us = now_us as i64;
         MonotonicMs(self.offset_ms + (now_us + now_us * self.drift_ppm / 1_000_000) / 1_000)
     }
 }
 
-/// What a process wants from the world.
+/// An action that the world performs for a process.
 #[derive(Debug)]
 pub enum Out {
-    /// A message is to be sent.
     Send(Address, Message),
-    /// The process cannot go on, and has to be started again.
+    /// The process exits for this reason, and must be restarted.
     Exit(&'static str),
 }
 
-/// What happens to a process.
+/// An event that the world delivers to a process.
 #[derive(Debug)]
 pub enum Input {
-    /// The clock strikes.
+    /// The periodic timer fired.
     Tick,
-    /// A message has come.
     Message(Address, Message),
-    /// Time has passed for the shard's tasks.
+    /// A timer of one of the shard's tasks is due.
     ShardDue,
 }
 
-/// What a process works with while it handles an input.
+/// The context in which a process handles an input.
 pub struct Env<'a> {
     /// The true virtual time.
     pub now_us: u64,
-    /// By how much somebody has set the wall clock ahead. ms.
+    /// The injected offset of the wall clock.
     pub clock_ahead_ms: i64,
-    /// The partitions' logs and replicas.
+    /// The node's disks and its running shard.
     pub shard: &'a mut Logs,
-    /// Who knows what is right.
     pub oracle: &'a mut Oracle,
-    /// What is told of the run.
     pub trace: &'a mut Trace,
-    /// What is to be done afterwards.
+    /// The actions to perform after the input is handled.
     pub out: &'a mut Vec<Out>,
 }
 
-/// See the module.
 pub struct Process {
-    /// Which broker.
     pub id: BrokerId,
     settings: Settings,
     clock: Clock,
     guard: ClockGuard,
-    /// What was found when it last looked.
+    /// The result of the clock guard's last check.
     proven_ms: ProvenWallClockMs,
-    /// With whom, and by which connection.
+    /// The id of the current connection to each peer.
     connected: BTreeMap<BrokerId, u64>,
-    /// The logs that there were at the start can be worked with.
+    /// Whether recovery has finished and the logs are open.
     has_logs: bool,
     next_maintenance_ms: MonotonicMs,
 }
 
 impl Process {
-    /// Starts a broker from what is on its disks.
+    /// Starts a broker on its existing disks.
     pub fn start(id: BrokerId, settings: Settings, clock: Clock, env: &mut Env<'_>) -> Self {
         let now_ms = clock.now_ms(env.now_us);
         let wall_ms = WallClockMs(now_ms.0) + env.clock_ahead_ms;
@@ -126,12 +120,12 @@ impl Process {
         process
     }
 
-    /// Takes an input, and does what follows from it.
+    /// Handles an input, and then runs the shard's tasks until all are blocked.
     pub fn handle(&mut self, input: Input, env: &mut Env<'_>) {
         env.shard.set_now(self.now(env));
         match input {
             Input::Tick => self.tick(env),
-            // What follows is told when the tasks are run.
+            // The woken tasks run below.
             Input::ShardDue => {}
             Input::Message(from, message) => self.receive(from, message, env),
         }
@@ -171,7 +165,7 @@ impl Process {
                 env.shard.shard().connected(peer, connection, takes, cluster_id);
             }
             (Address::Broker(peer), Message::Closed(connection)) => {
-                // The next connection may have been set up before this process heard of the end of the last one.
+                // The next connection may be established before the end of the previous one is reported.
                 if self.connected.get(&peer).is_none_or(|newest| *newest <= connection) {
                     self.connected.remove(&peer);
                 }
@@ -185,7 +179,7 @@ impl Process {
                 let shard = env.shard.shard();
                 match self.has_logs {
                     true => shard.asked(peer, connection, number, frame),
-                    // Nobody takes such questions yet.
+                    // These requests are not served until the logs are open.
                     false => shard.asking.answer(peer, connection, number, Bytes::new()),
                 }
             }
@@ -193,7 +187,7 @@ impl Process {
                 env.shard.shard().asking.answered(number, frame);
             }
             (from, Message::Request(number, request)) => self.serve(from, number, request, env),
-            (_, message) => unreachable!("nobody sends {message:?} here"),
+            (_, message) => unreachable!("unexpected message {message:?}"),
         }
     }
 

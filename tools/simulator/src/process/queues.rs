@@ -1,4 +1,4 @@
-//! Requests of the share group's members. What the broker's shell does with them is reported to the oracle.
+//! Requests of the share group's members. Their effects are reported to the oracle.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
                 shard,
                 &holder,
                 id,
-                &Acknowledgements::parse(batches, true).expect("they ascend"),
+                &Acknowledgements::parse(batches, true).expect("the offsets are sorted"),
             );
             shard.tell(Event::Queue(Seen::Acknowledging { id, member, acks: acks.clone() }));
             durable.await?;

@@ -1,4 +1,4 @@
-//! Requests of clients.
+//! Dispatches client requests, and handles those of producers and consumers.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -44,7 +44,7 @@ impl Process {
                 Some(Response::EpochEnded(end))
             }
             Request::DeleteRecords(id, before) => self.delete_records(from, number, id, before, env),
-            // Nobody coordinates before the logs are open.
+            // No coordinator runs before the logs are open.
             Request::CommitOffset(..)
             | Request::GroupHeartbeat(_)
             | Request::StreamsHeartbeat(..)
@@ -139,7 +139,8 @@ impl Process {
         ClusterMetadata { controller: env.shard.shard().metadata().leadership().leader, partitions }
     }
 
-    /// An idempotent producer's batch with acks=all. The answer comes when it is committed; a repetition waits for the same.
+    /// Appends an idempotent producer's batch with acks=all. The response is sent once the batch is
+    /// committed, also for a duplicate.
     fn produce(
         &self,
         client: Address,
@@ -170,7 +171,8 @@ impl Process {
         Ok(())
     }
 
-    /// What is committed from `position` on, as far as this broker knows, leader or not (KIP-392). If `ended_only`, up to the first transaction that is open.
+    /// Reads from `position` up to the high watermark, on a leader or a follower (KIP-392). With
+    /// `read_committed`, reads up to the last stable offset.
     fn fetch(
         &mut self,
         request: ClientRequest,
@@ -186,7 +188,7 @@ impl Process {
         let offsets = hosted.log.offsets();
         let end = if ended_only { offsets.last_stable_offset } else { offsets.high_watermark };
         if position > end {
-            // Somebody else has shown it.
+            // The client got this position from a replica that is further ahead.
             return Some(match ended_only {
                 true => Response::FetchedCommitted(Vec::new(), Vec::new()),
                 false => Response::Fetched(Ok(Vec::new())),
@@ -196,12 +198,13 @@ impl Process {
         None
     }
 
-    /// The epoch in which this broker leads, as the log is told of it for clients' questions.
+    /// The current leader epoch to pass to the log's epoch lookups, unless a planted bug omits it.
     fn epoch_for_clients(&self, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         (!self.settings.planted.has(PlantedBug::QuietEpochUnknown)).then_some(epoch)
     }
 
-    /// Where the log begins, or what is committed ends, as soon as a new leader knows that (KIP-207).
+    /// Returns the log start offset or the high watermark. A new leader returns the latter only once it is up
+    /// to date (KIP-207).
     fn list_offset(
         &self,
         id: TopicIdPartition,
@@ -222,7 +225,7 @@ impl Process {
         }
     }
 
-    /// Records below an offset go, if this broker leads.
+    /// Deletes the records below `before`, if this broker is the leader.
     fn delete_records(
         &self,
         client: Address,
@@ -256,7 +259,8 @@ impl Process {
     }
 }
 
-/// The replica of a partition, if it leads or follows in the epoch that the client knows (KIP-320). A stale leader can still be read from.
+/// Returns the local replica if it is a leader or follower in the client's leader epoch (KIP-320). A stale
+/// leader still serves reads.
 fn held(id: TopicIdPartition, epoch: LeaderEpoch, env: &Env<'_>) -> Result<Rc<Hosted<SimDisk>>, ErrorCode> {
     let hosted = env.shard.shard().replicas().get(&id);
     let held = hosted.filter(|hosted| hosted.is_stale_leader() || hosted.role() != Role::Leaderless);
@@ -268,14 +272,14 @@ fn held(id: TopicIdPartition, epoch: LeaderEpoch, env: &Env<'_>) -> Result<Rc<Ho
     }
 }
 
-/// The same if this broker leads it.
+/// Like `local_replica`, but only for the leader.
 fn led(id: TopicIdPartition, epoch: LeaderEpoch, env: &Env<'_>) -> Result<Rc<Hosted<SimDisk>>, ErrorCode> {
     let leads = |hosted: &Rc<Hosted<SimDisk>>| matches!(hosted.role(), Role::Leader { .. });
     held(id, epoch, env)
         .and_then(|hosted| Some(hosted).filter(leads).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER))
 }
 
-/// What a reader is told; one of ended transactions also hears which of them were aborted.
+/// Builds a fetch response, which includes the aborted transactions for a `read_committed` fetch.
 pub(super) fn fetched(
     id: TopicIdPartition,
     result: Result<Vec<StoredBatch>, ErrorCode>,

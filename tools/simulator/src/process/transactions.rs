@@ -1,4 +1,4 @@
-//! What transactional producers ask: the broker's own shell decides, and what it answers becomes what they hear.
+//! Passes the requests of transactional producers to the engine, and converts the results to responses.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,16 +23,16 @@ use super::groups::context;
 use crate::message::{Response, TransactionRequest};
 use crate::shard::{ClientRequest, Shard};
 
-/// How long the other replicas may take; the client has given up before.
+/// The replication timeout, which is longer than the client's request timeout.
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Versions of TxnOffsetCommit that clients send: of version 2 of the transaction protocol, and older ones.
+/// The versions of TxnOffsetCommit for version 2 of the transaction protocol and for older ones.
 const COMMIT_VERSIONS: [i16; 2] = [5, 4];
 
-/// Answers when it is done.
+/// Handles the request in a new task, which sends the response.
 pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: TransactionRequest) {
     let answering = Rc::clone(shard);
     let host = Rc::clone(shard);
-    // What has to keep its order happens before anything is awaited.
+    // Everything that depends on request order happens before the first await.
     let response = async move {
         match asked {
             TransactionRequest::Coordinate { transactional_id, request: asked } => {
@@ -90,7 +90,7 @@ pub(super) fn serve(shard: &Rc<Shard>, (client, number): ClientRequest, asked: T
     }));
 }
 
-/// What a producer is told whose offsets are not admitted, in versions since 4.
+/// The error code for offsets that are not admitted, in TxnOffsetCommit version 4 and later.
 fn refusal(why: NotAdmitted) -> ErrorCode {
     match why {
         NotAdmitted::Later => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

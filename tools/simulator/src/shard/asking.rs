@@ -1,5 +1,5 @@
-//! Questions to other brokers about transactions, with their answers. They go over the connections between brokers: one that breaks takes the answers along, and the question
-//! may arrive all the same.
+//! Requests between brokers, such as those for transactions. If a connection breaks, its responses are lost,
+//! but its requests may still arrive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,22 +12,22 @@ use futures::channel::oneshot;
 use super::event::{Event, Events};
 use crate::message::{Address, Message};
 
-/// Over which connection a question was sent, and who waits for the answer.
+/// The peer and connection id of a request, and the channel for its response.
 type Waiting = ((BrokerId, u64), oneshot::Sender<Bytes>);
 
-/// See the module.
+/// Sends requests to other brokers and matches their responses.
 pub struct Asking {
     connections: RefCell<BTreeMap<BrokerId, u64>>,
     /// The newest connection to each broker that has ended. Its opening may be reported later.
     closed: RefCell<BTreeMap<BrokerId, u64>>,
-    /// By number.
+    /// In-flight requests by correlation id.
     waiting: RefCell<BTreeMap<u64, Waiting>>,
     next: Cell<u64>,
     events: Events,
 }
 
 impl Asking {
-    /// Nobody can be reached yet. Numbers begin with `first`, which no earlier process of this broker has come to.
+    /// Correlation ids start at `first`, which must exceed those of the broker's earlier processes.
     pub fn new(first: u64, events: Events) -> Self {
         Asking {
             connections: RefCell::default(),
@@ -38,7 +38,6 @@ impl Asking {
         }
     }
 
-    /// There is a connection to another broker.
     pub fn connected(&self, peer: BrokerId, connection: u64) {
         if self.closed.borrow().get(&peer).is_some_and(|closed| connection <= *closed) {
             return;
@@ -48,7 +47,7 @@ impl Asking {
         *known = connection.max(*known);
     }
 
-    /// A connection is gone: whoever waits for answers over it hears that none comes.
+    /// Fails the requests that are in flight on a closed connection.
     pub fn disconnected(&self, peer: BrokerId, connection: u64) {
         let mut closed = self.closed.borrow_mut();
         let newest = closed.entry(peer).or_default();
@@ -57,7 +56,7 @@ impl Asking {
         self.waiting.borrow_mut().retain(|_, ((to, over), _)| *to != peer || *over > connection);
     }
 
-    /// Asks a broker.
+    /// Sends a request and waits for its response.
     pub async fn ask(&self, peer: BrokerId, frame: Bytes) -> Result<Bytes, LinkError> {
         let connection = self.connections.borrow().get(&peer).copied().ok_or(LinkError::Closed)?;
         let number = self.next.replace(self.next.get() + 1);
@@ -67,17 +66,16 @@ impl Asking {
         answered.await.map_err(|_| LinkError::Closed)
     }
 
-    /// Answers a question that came over this connection. If it has broken since, nobody hears.
+    /// Responds to a request. The response is dropped if the request's connection has broken.
     pub fn answer(&self, peer: BrokerId, connection: u64, number: u64, frame: Bytes) {
         if self.connections.borrow().get(&peer) == Some(&connection) {
             self.events.push(Event::Send(Address::Broker(peer), Message::Answered { number, frame }));
         }
     }
 
-    /// An answer has come.
     pub fn answered(&self, number: u64, frame: Bytes) {
         if let Some((_, waiting)) = self.waiting.borrow_mut().remove(&number) {
-            // Whoever asked may have given up.
+            // The caller may have stopped waiting.
             let _ = waiting.send(frame);
         }
     }

@@ -1,4 +1,4 @@
-//! Compaction of the store's logs, as the broker does it beside everything else.
+//! Background compaction of the shard's logs.
 
 use std::rc::Rc;
 
@@ -11,17 +11,17 @@ use super::event::Event;
 use super::host::Shard;
 use super::life::read_up_to;
 
-/// Logs that are compacted in one go, at most.
+/// The maximum number of logs that are compacted in one round.
 const LOGS_MAX: usize = 4;
 
-/// How the cluster's own topics are kept: in small segments, so that there is something to compact.
+/// The config of a compacted topic. Its segments are small, so that there is something to compact.
 pub(super) fn compacted(config: &LogConfig) -> LogConfig {
     LogConfig {
         segment_bytes: 2 << 10,
         cleanup_delete: false,
         cleanup_compact: true,
         min_cleanable_dirty_ratio: 0.1,
-        // Shorter than a run, so that markers go, too.
+        // Shorter than a run, so that markers are removed too.
         delete_retention_ms: 100,
         ..config.clone()
     }
@@ -50,7 +50,7 @@ impl CleanerHost for Shard {
     }
 }
 
-/// Compacts the logs that need it, and tells what is left of them.
+/// Compacts the logs that need it, and reports their remaining batches to the oracle.
 pub(super) async fn clean(shard: &Rc<Shard>) {
     for _ in 0..LOGS_MAX {
         if !clean_one(shard).await {
@@ -59,10 +59,10 @@ pub(super) async fn clean(shard: &Rc<Shard>) {
     }
 }
 
-/// Answers whether there was one.
+/// Returns whether a log was compacted.
 async fn clean_one(shard: &Rc<Shard>) -> bool {
     let config = CleanerConfig { dedupe_buffer_bytes: 1 << 16, io_buffer_bytes: 1 << 10 };
-    // What cannot be compacted now is looked at again.
+    // A failed compaction is retried in a later round.
     let Ok(Some(report)) = shard.store().clean_next(&**shard, &config, shard.now.get().proven).await else {
         return false;
     };
@@ -72,7 +72,7 @@ async fn clean_one(shard: &Rc<Shard>) -> bool {
         Err(ReadError::Offline(why)) => {
             shard.tell(Event::Broken(Some(log.id()), format!("a compacted log cannot be read: {why}")));
         }
-        // It is gone, or cut.
+        // The log was deleted or truncated.
         Err(_) => {}
     }
     true

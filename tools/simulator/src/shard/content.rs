@@ -1,4 +1,4 @@
-//! Batches, and what a log consists of.
+//! In-memory copies of batches and logs.
 
 use bytes::Bytes;
 use coord::replica::BatchSpan;
@@ -9,14 +9,14 @@ use storage::Offset;
 /// A batch as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBatch {
-    /// Where it lies.
+    /// The batch's offsets and leader epoch.
     pub span: BatchSpan,
-    /// Its bytes, the same on every replica.
+    /// Identical on every replica.
     pub bytes: Bytes,
 }
 
 impl StoredBatch {
-    /// A batch whose offsets and epoch are assigned.
+    /// Wraps a batch whose offsets and epoch are already assigned.
     pub fn new(bytes: Bytes) -> Self {
         let view = BatchView::parse(&bytes).expect("batches are built here");
         let span = BatchSpan {
@@ -27,7 +27,7 @@ impl StoredBatch {
         StoredBatch { span, bytes }
     }
 
-    /// The batches in what was read; `None` if there is something else in it.
+    /// Splits the result of a read into batches. Returns `None` if any data is corrupt or incomplete.
     pub fn parse_all(slices: &[Bytes]) -> Option<Vec<Self>> {
         let mut batches = Vec::new();
         for slice in slices {
@@ -52,49 +52,47 @@ impl StoredBatch {
     }
 }
 
-/// What a log consists of.
+/// The offset range and the batches of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content {
     start: Offset,
-    /// Compaction may have removed the last batches before it.
+    /// May exceed the end of the last batch after compaction.
     end: Offset,
     batches: Vec<StoredBatch>,
 }
 
 impl Content {
-    /// What was found in a log.
     pub fn new(start: Offset, end: Offset, batches: Vec<StoredBatch>) -> Self {
         Content { start, end, batches }
     }
 
-    /// Where the log begins.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// Where it ends.
+    /// The log end offset, which is never below the start.
     pub fn end(&self) -> Offset {
         self.end.max(self.start)
     }
 
-    /// Where its batches have come to, also if it begins later by now.
+    /// The end offset of the last append, even if the log start has since passed it.
     pub fn appended_end(&self) -> Offset {
         self.end
     }
 
-    /// The batches from an offset on.
+    /// The batches that end after `offset`.
     pub fn from(&self, offset: Offset) -> &[StoredBatch] {
         &self.batches[self.batches.partition_point(|batch| batch.span.end_offset <= offset)..]
     }
 
-    /// What is known of a log that now has these offsets.
+    /// A copy that is restricted to `start..end`.
     pub fn within(&self, start: Offset, end: Offset) -> Content {
         let batches = self.from(start).iter().take_while(|batch| batch.span.end_offset <= end);
-        // Deleted records may have come back, and are not remembered.
+        // Deleted records may have reappeared in the log, but this copy no longer has them.
         Content { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
     }
 
-    /// Appends a batch. The first one may hold the start.
+    /// Appends a batch. The first batch may begin below the start offset.
     pub fn append(&mut self, batch: StoredBatch) {
         let continues = match self.batches.last() {
             Some(last) => batch.span.base_offset >= last.span.end_offset,
@@ -110,22 +108,22 @@ impl Content {
         self.batches.push(batch);
     }
 
-    /// Cuts the end off.
+    /// Truncates to `to`, which must be a batch boundary.
     pub fn truncate(&mut self, to: Offset) {
         let is_cut = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
-        assert!(to <= self.end() && !self.batches.iter().any(is_cut), "a truncation cuts between batches");
+        assert!(to <= self.end() && !self.batches.iter().any(is_cut), "truncation is at a batch boundary");
         self.batches.retain(|batch| batch.span.end_offset <= to);
         self.start = self.start.min(to);
         self.end = to;
     }
 
-    /// Drops everything; the log goes on at `at`.
+    /// Discards all batches, and restarts the log at `at`.
     pub fn restart_at(&mut self, at: Offset) {
         self.batches.clear();
         (self.start, self.end) = (at, at);
     }
 
-    /// Puts something else in the place of everything up to its end.
+    /// Replaces all batches below the end of `prefix` with those of `prefix`.
     pub fn replace(&mut self, by: &Content) {
         let rest = self.batches.iter().filter(|batch| batch.span.base_offset >= by.end());
         let start = self.start;
@@ -133,7 +131,7 @@ impl Content {
         self.batches = first.chain(rest).cloned().collect();
     }
 
-    /// Cuts the front off. A batch that holds `to` stays whole.
+    /// Advances the start offset. A batch that contains `to` is kept whole.
     pub fn advance_start(&mut self, to: Offset) {
         self.batches.retain(|batch| batch.span.end_offset > to);
         self.start = self.start.max(to);

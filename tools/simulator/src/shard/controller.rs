@@ -1,4 +1,5 @@
-//! The shard as the host of the broker's controller shell: quorum, active controller, registration and heartbeats.
+//! The shard as the host of the broker's controller shell: quorum, active controller, registration and
+//! heartbeats.
 
 use std::cell::RefCell;
 use std::io;
@@ -37,7 +38,8 @@ use super::life::data_dir;
 use super::link::SimLink;
 use crate::settings::{self, Settings};
 
-/// What a node's controller keeps across restarts. It is apart from the partition logs, so a full or failing log disk does not affect it.
+/// The persistent state of a node's controller. It is separate from the partition logs, so a full or failing
+/// log disk does not affect it.
 #[derive(Clone)]
 pub struct MetadataStorage {
     /// Holds `metadata.log`.
@@ -49,12 +51,11 @@ pub struct MetadataStorage {
 }
 
 impl MetadataStorage {
-    /// An empty one.
     pub fn new(seed: u64) -> Self {
         MetadataStorage { disk: SimDisk::new(seed), identity: Rc::default(), is_replacement: false }
     }
 
-    /// What a restore of a backup puts back. The node must be stopped.
+    /// Returns a copy for a later restore. The node must be stopped.
     pub fn back_up(&mut self) -> Self {
         let identity = Rc::new(RefCell::new(self.identity.borrow().clone()));
         MetadataStorage { disk: super::logs::copy_of(&mut self.disk), identity, is_replacement: true }
@@ -66,7 +67,8 @@ impl MetadataStorage {
     }
 }
 
-/// The controller settings of one node: short timeouts, and limits small enough to split messages and force snapshots.
+/// The controller settings of one node: short timeouts, and limits small enough to split messages and force
+/// snapshots.
 pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: bool) -> ControllerConfig {
     let offsets =
         InternalTopic { name: GROUP_METADATA_TOPIC, replication_factor: 3, min_insync_replicas: None };
@@ -111,8 +113,8 @@ pub(super) fn controller_config(me: BrokerId, settings: &Settings, rebalances: b
 }
 
 impl Shard {
-    /// Stops the process on an error from the partition logs, which an injected fault may excuse. The shell never sees such an error, so every
-    /// failure that it reports is its own, and a violation.
+    /// Stops the process on an error from the partition logs, which an injected fault may have caused. The
+    /// controller never sees such an error, so every failure that it reports is a violation.
     async fn stop_on_log_error(&self, result: Result<(), impl ToString>) {
         if let Err(reason) = result.map_err(|error| error.to_string()) {
             self.fail(reason);

@@ -1,4 +1,4 @@
-//! The shard as the host of the broker's coordinators: what is the same for all kinds, and those of groups.
+//! The shard as the host of coordinators: code common to all kinds, and the group coordinator.
 
 use std::rc::Rc;
 
@@ -20,10 +20,10 @@ use super::event::Event;
 use super::host::Shard;
 use crate::settings;
 
-/// A task that lets others run goes on after so long. µs.
+/// The delay after which a task that yields is resumed.
 const TURN_US: u64 = 20;
 
-/// What groups are like here.
+/// The group settings, with short timeouts and small limits.
 pub(super) fn group_config(planted: Planted) -> GroupConfig {
     let mut config = GroupConfig {
         group_consumer_session_timeout_ms: settings::GROUP_SESSION_MS,
@@ -45,7 +45,7 @@ pub(super) fn group_config(planted: Planted) -> GroupConfig {
 }
 
 impl Shard {
-    /// Partitions have been loaded, or not.
+    /// Emits an event for each coordinator whose load has ended. A successful load increments `counter`.
     pub(super) fn tell_loaded<C: Coordinator>(
         &self,
         partitions: &[Rc<Partition<Shard, C>>],
@@ -123,7 +123,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
 
     fn inform_before_read(&self, coordinator: &mut GroupCoordinator) {
         let output = self.inform(coordinator, CoordinatorHost::<GroupCoordinator>::now(self));
-        debug_assert!(output.is_empty(), "a group coordinator only takes note of the metadata");
+        debug_assert!(output.is_empty(), "a group coordinator produces no output for a metadata update");
     }
 
     fn count_appended(&self, records: &[GroupRecord<'static>]) {

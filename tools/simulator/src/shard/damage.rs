@@ -9,7 +9,8 @@ use super::content::StoredBatch;
 use super::life::data_dir;
 use crate::random::Random;
 
-/// The base offset, length and leader epoch. In a compacted log, a change there can leave a plausible batch.
+/// The size of the base offset, length and leader epoch, which the CRC does not cover. In a compacted log, a
+/// change there can leave a plausible batch.
 const UNCHECKED_BYTES: usize = 16;
 
 /// Flips a bit of `batch` in the segment that holds it. Returns false if none does yet.
@@ -36,9 +37,10 @@ pub(super) fn flip_in_batch(
 
 /// Changes, truncates or removes a file of a stopped node, or removes its directory. Returns what it did.
 ///
-/// The loss of the journal's last commit looks like a torn write, so a node that `is_relied_on` loses its whole journal or none of it.
+/// The loss of the journal's last commit looks like a torn write, so a node that `is_relied_on` loses its
+/// whole journal or none of it.
 pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Random) -> String {
-    // A broker rebuilds the layout file before it has a disk of this kind.
+    // A real broker rebuilds the layout file in startup code that is not simulated.
     let files: Vec<PathBuf> = data_files(disk).filter(|path| !path.ends_with("layout")).collect();
     // Each kind is as likely as any other, however many files it has.
     let kind = |path: &PathBuf| path.extension().or(path.file_name()).map(ToOwned::to_owned);
@@ -81,7 +83,7 @@ pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Rando
     }
 }
 
-/// Without the copies that moves make.
+/// The files of the data directory, which excludes the copies that moves create.
 fn data_files(disk: &SimDisk) -> impl Iterator<Item = PathBuf> {
     disk.files().into_iter().filter(|path| path.starts_with(data_dir()))
 }

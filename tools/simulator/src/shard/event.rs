@@ -1,4 +1,5 @@
-//! What a shard tells of itself, in order: its process, and whoever checks, hear of it when its tasks have done what they can.
+//! The events that a shard emits. The process and the oracle handle them in order, once all tasks are
+//! blocked.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,19 +16,18 @@ use storage::{AbortedTransaction, Offset, PartitionLog, TopicIdPartition};
 use super::content::{Content, StoredBatch};
 use crate::message::{Address, Message};
 
-/// A client's request: who has sent it, and its number.
+/// The sender and the correlation id of a client request.
 pub type ClientRequest = (Address, u64);
 
-/// Something that has happened.
 #[derive(Debug)]
 pub enum Event {
-    /// Something has happened to the share group's records.
+    /// A share partition delivered records, or handled an acknowledgement or a disconnect.
     Queue(crate::queues::Seen),
-    /// A message is to be sent.
+    /// An outgoing message.
     Send(Address, Message),
-    /// The store is open: what its logs hold.
+    /// The store is open, with these recovered logs.
     Opened(Vec<(TopicIdPartition, Content)>),
-    /// A log has been made, with what it holds.
+    /// A log was created with this content.
     Created(TopicIdPartition, Content),
     /// A log is about to be deleted.
     Deleted(TopicIdPartition),
@@ -43,62 +43,58 @@ pub enum Event {
     Applied(u64, Rc<MetadataImage>),
     /// A delayed registration of an earlier process replaced this one's, so the process must restart.
     Replaced,
-    /// A batch is in the journal's hands.
+    /// A batch was appended, but may not be durable yet.
     Appended(TopicIdPartition, StoredBatch),
-    /// Everything below is on disk.
+    /// The durable end advanced to this offset.
     Durable(TopicIdPartition, Offset),
-    /// Everything below an offset was compacted: what is left of it.
+    /// A prefix of the log was compacted to this content.
     Cleaned(TopicIdPartition, Content),
     /// The committed part of a repaired or moved log that is not compacted.
     Verified(TopicIdPartition, Content),
-    /// A log is about to be cut: a crash leaves either of two logs.
+    /// A truncation has started. A crash may leave the log in its old or its new state.
     CutBegins(TopicIdPartition),
-    /// A log has been cut, durably.
+    /// A truncation is durable.
     Cut {
-        /// Which.
         id: TopicIdPartition,
-        /// It has dropped everything, and goes on here.
+        /// The log was emptied and restarted at this offset.
         restart_at: Option<Offset>,
-        /// Its end was cut off here.
+        /// The log was truncated to this offset.
         truncate_to: Option<Offset>,
     },
-    /// A replica shows everything below, in this epoch.
+    /// A replica's high watermark advanced in this leader epoch.
     HighWatermark(TopicIdPartition, LeaderEpoch, Offset),
-    /// A replica has another role, in this epoch.
+    /// A replica's role changed in this leader epoch.
     Role(TopicIdPartition, LeaderEpoch, Role),
-    /// What was to be read from an offset on.
+    /// A read for a consumer has completed.
     Read {
-        /// Which log.
         id: TopicIdPartition,
-        /// Who wants it.
         request: ClientRequest,
-        /// From where on.
+        /// The fetch offset.
         from: Offset,
-        /// How often the log had been cut when this was begun.
+        /// The log's truncation count when the read started.
         cuts: u64,
-        /// What was read.
         result: Result<Vec<StoredBatch>, ErrorCode>,
-        /// Which transactions in it were aborted, if that was asked for.
+        /// The aborted transactions in the range, if requested.
         aborted: Option<Vec<AbortedTransaction>>,
     },
     /// The partition's coordinator cannot be loaded.
     NotLoaded(TopicIdPartition),
-    /// Time was told, and retention looked after; or records were deleted.
+    /// Maintenance or DeleteRecords has run, so log start offsets may have advanced.
     Trimmed,
-    /// A client was told that the records below this offset are deleted.
+    /// The deletion of the records below this offset was acknowledged.
     DeletionAcknowledged(TopicIdPartition, Offset),
-    /// The process cannot go on.
+    /// A fatal error, after which the process exits.
     Failed(String),
-    /// Something that must not happen.
+    /// An invariant is violated.
     Broken(Option<TopicIdPartition>, String),
-    /// For people who look at a partition.
+    /// A trace line about a partition.
     Note(TopicIdPartition, String),
-    /// For the statistics.
+    /// Increments the named counter.
     Count(&'static str),
 }
 
 impl Event {
-    /// Has the oracle check what was read of a log below its high watermark.
+    /// The event that makes the oracle check a log's content below its high watermark.
     pub(super) fn committed_content(log: &PartitionLog<SimDisk>, content: Content) -> Self {
         match log.config().cleanup_compact {
             true => Event::Cleaned(log.id(), content),
@@ -107,25 +103,21 @@ impl Event {
     }
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct EventQueue(RefCell<VecDeque<Event>>);
 
-/// Who adds to it holds it.
 pub type Events = Rc<EventQueue>;
 
 impl EventQueue {
-    /// Something has happened.
     pub fn push(&self, event: Event) {
         self.0.borrow_mut().push_back(event);
     }
 
-    /// The first thing that nobody has heard of.
     pub fn pop(&self) -> Option<Event> {
         self.0.borrow_mut().pop_front()
     }
 
-    /// When the process ends, nobody hears what else did not work.
+    /// If the process is about to exit, drops the read and load errors that follow from that.
     pub fn drop_errors_of_a_failure(&self) {
         let mut events = self.0.borrow_mut();
         if events.iter().any(|event| matches!(event, Event::Failed(_) | Event::Replaced)) {

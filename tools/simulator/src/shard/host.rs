@@ -1,4 +1,4 @@
-//! The one shard of a simulated broker, as the broker's own replication sees it: the host of its replicas.
+//! The single shard of a simulated broker, and its implementation of the host traits for replication.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -50,37 +50,33 @@ use super::znodes::znode_settings;
 use crate::message::{Address, LinkMessage, Message, Response};
 use crate::random::Random;
 
-/// What dialers have sent may arrive for so long after their connection has broken. µs.
+/// How long frames from a dialer may still arrive after its connection has broken.
 const REMAINS_US: u64 = 200_000;
 
-/// What differs from process to process.
+/// The parameters of one process.
 #[derive(Debug, Clone, Copy)]
 pub struct Character {
-    /// The broker.
     pub me: BrokerId,
-    /// Its chances.
     pub seed: u64,
-    /// Of what it sends to followers.
+    /// The size limits for replication to followers.
     pub sizes: FrameSizes,
-    /// The longest frame that it takes. Bytes.
+    /// The largest replication frame that the broker accepts.
     pub takes: usize,
-    /// What followers are sent out of segments, at most; 0 is no limit. Bytes per second.
+    /// The rate limit for replication from segments, or 0 for no limit.
     pub catch_up_bytes_per_second: u64,
-    /// The epoch of a new transactional producer id.
+    /// The initial epoch of a transactional producer id.
     pub first_epoch: i16,
-    /// The rule that is left out.
     pub planted: Planted,
-    /// Whether people want to see what happens.
+    /// Whether to emit trace lines.
     pub traces: bool,
 }
 
-/// Takes a link that another broker opened.
+/// Accepts a link that another broker opened.
 type LinkHandler = Box<dyn Fn(Rc<SimLink>)>;
 
-/// See the module.
 pub struct Shard {
     pub(super) disks: Disks,
-    /// A mesh of one shard: every call runs at once.
+    /// A mesh of one shard, in which every call runs immediately.
     pub(super) mesh: Mesh<Shard>,
     pub(super) store: OnceCell<ShardStore<SimDisk>>,
     replicas: Replicas<SimDisk>,
@@ -96,9 +92,8 @@ pub struct Shard {
     /// The cluster ids that other nodes had when they connected.
     pub(super) greetings: RefCell<BTreeMap<BrokerId, Uuid>>,
     pub(super) random: RefCell<Random>,
-    /// What it has heard of the metadata.
     pub(super) metadata: ShardMetadata<Shard>,
-    /// Of all its logs.
+    /// The base config of all logs.
     pub(super) log_config: LogConfig,
     pub(super) planted: Planted,
     pub(super) append_queue: AppendQueue<Shard>,
@@ -109,9 +104,8 @@ pub struct Shard {
     pub(super) schema_leader: broker_engine::schemas::SchemaLeader,
     pub(super) transactions: Transactions<Shard>,
     pub(super) znodes: Znodes<Shard>,
-    /// Questions to other brokers about transactions.
     pub asking: Asking,
-    /// The last one that was given out.
+    /// The last producer id that was allocated.
     pub(super) last_producer_id: Cell<i64>,
     /// The store's count of repaired segments when the node was last known to be intact.
     pub(super) repaired_segments: Cell<Option<u64>>,
@@ -145,7 +139,8 @@ impl Shard {
             spawner,
             now: Cell::default(),
             inbound: InboundLinks::default(),
-            // No process opens so many in so short a time that it would come to the time at which the next one begins.
+            // Link numbers start at the current time. A process opens less than one link per µs, so they are
+            // unique across restarts.
             links: Links::new(me, takes, now_us, Rc::clone(&events)),
             events,
             random: RefCell::new(Random::new(seed)),
@@ -170,14 +165,14 @@ impl Shard {
         shard
     }
 
-    /// A connection to another broker has been set up. That one takes frames of so many bytes.
+    /// Registers a new connection to a peer that accepts frames of up to `max_frame_bytes`.
     pub fn connected(&self, peer: BrokerId, connection: u64, takes: usize, cluster_id: Uuid) {
         self.greetings.borrow_mut().insert(peer, cluster_id);
         self.links.connected(peer, connection, takes);
         self.asking.connected(peer, connection);
     }
 
-    /// A connection is gone.
+    /// Fails the requests and links of a closed connection. Inbound links end after a delay.
     pub fn disconnected(self: &Rc<Self>, peer: BrokerId, connection: u64) {
         self.asking.disconnected(peer, connection);
         for link in self.links.disconnected(peer, connection) {
@@ -189,7 +184,8 @@ impl Shard {
         }
     }
 
-    /// An attempt to connect to another broker failed. `is_refused` means that nothing listens at its address.
+    /// An attempt to connect to another broker failed. `is_refused` means that nothing listens at its
+    /// address.
     pub fn unreachable(&self, peer: BrokerId, is_refused: bool) {
         self.links.unreachable(peer, is_refused);
     }
@@ -209,17 +205,15 @@ impl Shard {
         }
     }
 
-    /// Tells of something.
     pub fn tell(&self, event: Event) {
         self.events.push(event);
     }
 
-    /// Answers a client's request.
     pub fn answer(&self, client: Address, number: u64, response: Response) {
         self.tell(Event::Send(client, Message::Response(number, response)));
     }
 
-    /// For people who follow what happens to a partition.
+    /// Adds a replica's event to the trace.
     fn describe(&self, id: TopicIdPartition, seen: &Seen<'_>) {
         match seen {
             Seen::Effect(Effect::Replicate { .. }) | Seen::Stored(_) | Seen::Appended { .. } => {}
@@ -293,7 +287,7 @@ impl Host for Shard {
     }
 
     fn role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role) {
-        // One that this broker has given up may still have something to do.
+        // A removed replica may still report a role change.
         if let Some(hosted) = self.replicas.get(&id) {
             self.events.push(Event::Role(id, hosted.leader_epoch(), role));
         }

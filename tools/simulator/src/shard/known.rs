@@ -1,4 +1,4 @@
-//! What a store has said of its logs, batch by batch: everything that is read, and what every recovery finds, is compared with that.
+//! A model of each log, built from the store's events. Every read and every recovery is compared with it.
 
 use std::collections::BTreeMap;
 
@@ -8,27 +8,26 @@ use storage::{Offset, TopicIdPartition};
 use super::content::{Content, StoredBatch};
 use super::event::Event;
 
-/// What the store has said of one log.
+/// The expected state of one log.
 #[derive(Debug, Clone, Default)]
 pub struct KnownLog {
     /// Everything that was appended.
     pub memory: Content,
-    /// What a crash would leave at least.
+    /// The part that must survive a crash.
     pub durable: Content,
-    /// How often it was cut in this life.
+    /// The number of truncations in this incarnation.
     pub cuts: u64,
-    /// What a crash leaves now is either of two logs.
+    /// During a truncation, a crash may leave the old or the new state.
     is_being_cut: bool,
-    /// What has been checked of what the replica shows.
+    /// The offset up to which the oracle has checked the exposed batches.
     pub shown: Offset,
-    /// The high watermark, and the epoch in which it was heard of last.
+    /// The last reported high watermark, with its leader epoch.
     pub last_shown: (LeaderEpoch, Offset),
 }
 
-/// See the module.
 pub type Known = BTreeMap<TopicIdPartition, KnownLog>;
 
-/// Takes note of what has happened to a log. What is told of one that is gone does not count.
+/// Applies an event to the models. Events for a deleted log are ignored.
 pub fn note(known: &mut Known, event: &Event) {
     match event {
         Event::Created(id, content) => drop(known.insert(*id, KnownLog::found(content))),
@@ -51,7 +50,7 @@ fn with(known: &mut Known, id: &TopicIdPartition, act: impl FnOnce(&mut KnownLog
 }
 
 impl KnownLog {
-    /// A log that a start has found, or made.
+    /// The model of a recovered or newly created log.
     pub fn found(content: &Content) -> Self {
         KnownLog {
             memory: content.clone(),
@@ -62,7 +61,7 @@ impl KnownLog {
     }
 
     fn appended(&mut self, batch: &StoredBatch) {
-        // Where the log begins is heard of at once, also by a replica that has yet to take what lies before it.
+        // A follower adopts a new log start offset immediately, even if it has yet to append earlier batches.
         if batch.span.end_offset > self.memory.start() {
             self.memory.append(batch.clone());
         }
@@ -80,7 +79,6 @@ impl KnownLog {
         self.cuts += 1;
     }
 
-    /// The log begins here now.
     pub fn advance_start(&mut self, to: Offset) {
         self.memory.advance_start(to);
         self.durable.advance_start(to);
@@ -93,9 +91,9 @@ impl KnownLog {
         }
     }
 
-    /// What is wrong with batches that were read from an offset on, if anything.
+    /// Compares the batches that were read at `from` with the model, and describes any mismatch.
     pub fn misread(&self, from: Offset, batches: &[StoredBatch]) -> Option<String> {
-        // What lies before the log start, and goes to replicas only, is not remembered.
+        // The model omits batches below the log start offset, which only replicas can read.
         let start = self.memory.start();
         let batches = &batches[batches.partition_point(|batch| batch.span.end_offset <= start)..];
         let expected = self.memory.from(batches.first()?.span.base_offset);
@@ -103,17 +101,18 @@ impl KnownLog {
         let spans = |batches: &[StoredBatch]| batches.iter().map(|batch| batch.span).collect::<Vec<_>>();
         (!is_right).then(|| {
             let expected = spans(&expected[..expected.len().min(batches.len())]);
-            format!("it is read at {from}: {:?}, and what was written is {expected:?}", spans(batches))
+            format!("a read at {from} returns {:?} instead of {expected:?}", spans(batches))
         })
     }
 
-    /// Everything below an offset was compacted, and this is left.
+    /// Replaces a prefix of the log with its compacted form.
     fn cleaned(&mut self, left: &Content) {
         self.memory.replace(left);
         self.durable.replace(left);
     }
 
-    /// What does not go together with what a recovery has found. If the log is compacted, whoever knows its records looks at them.
+    /// Compares a recovered log with the model, and describes any mismatch. For a compacted log, only the
+    /// offsets are compared; the oracle checks its records.
     pub fn contradicts(&self, found: &Content, is_compacted: bool) -> Option<String> {
         if self.is_being_cut {
             return None;
@@ -121,10 +120,11 @@ impl KnownLog {
         if found.start() > self.memory.start() {
             return Some(format!("the log begins at {} instead of {}", found.start(), self.memory.start()));
         }
-        // A follower's log may begin behind a batch that is not synced yet: a crash forgets both.
+        // A follower's log start may be past an unsynced batch. A crash loses both the batch and the new
+        // start.
         let (durable, end) = (self.durable.appended_end(), self.memory.end());
         if found.end() < durable || found.end() > end {
-            return Some(format!("it ends at {}, and should between {durable} and {end}", found.end()));
+            return Some(format!("it ends at {}, but should end between {durable} and {end}", found.end()));
         }
         if is_compacted {
             return None;
@@ -133,7 +133,7 @@ impl KnownLog {
         let (durable, kept) = (self.durable.from(start), found.from(start));
         let lost = (0..durable.len()).find(|at| kept.get(*at) != durable.get(*at));
         if let Some(at) = lost {
-            return Some(format!("{:?} was durable, and is not there", durable[at].span));
+            return Some(format!("{:?} was durable, but is missing", durable[at].span));
         }
         let end = self.durable.end();
         let (unsynced, more) = (self.memory.from(end), found.from(end));

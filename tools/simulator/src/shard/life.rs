@@ -1,4 +1,4 @@
-//! The tasks of one life of a shard: they run on an executor that the world's events drive.
+//! The tasks of one incarnation of a shard. They run on an executor that the world's events drive.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -22,12 +22,12 @@ use super::logs::Disks;
 use super::timers::Timers;
 use super::{cleaning, moves, scrub};
 
-/// Bytes of one read.
+/// The size limit of one read.
 const READ_BYTES: usize = 2_000;
 
 const NOT_BATCHES: &str = "a read returns something other than intact batches";
 
-/// The executor of one life, and its shard.
+/// The executor and the shard of one process.
 pub(super) struct Life {
     pool: LocalPool,
     pub shard: Rc<Shard>,
@@ -50,7 +50,7 @@ impl Life {
         Life { shard, pool, is_maintaining: Rc::default(), is_moving: Rc::default() }
     }
 
-    /// Lets all tasks go on as far as they can.
+    /// Runs until all tasks are blocked.
     pub fn run(&mut self) {
         self.pool.run_until_stalled();
     }
@@ -59,7 +59,8 @@ impl Life {
         self.shard.spawn(Box::pin(task));
     }
 
-    /// Starts the broker in the order of a real one: join the quorum and register, open the logs, then follow the metadata.
+    /// Starts the broker in the order of a real one: join the quorum and register, open the logs, then follow
+    /// the metadata.
     pub fn start(&self, config: StoreConfig) {
         let shard = self.shard.clone();
         self.spawn(async move {
@@ -73,7 +74,7 @@ impl Life {
         });
     }
 
-    /// Reads some batches of which consumers may know.
+    /// Starts a read for a consumer, which completes with an `Event::Read`.
     pub fn read(
         &self,
         log: PartitionLog<SimDisk>,
@@ -116,7 +117,8 @@ impl Life {
         });
     }
 
-    /// Tells the store the time, and lets it remove old segments, unless it is at that already.
+    /// Starts the store's tick, retention, compaction and the scrub, unless the previous round is still
+    /// running.
     pub fn maintain(&self) {
         if self.shard.store.get().is_none() || self.is_maintaining.replace(true) {
             return;
@@ -125,7 +127,7 @@ impl Life {
         self.spawn(async move {
             let now = shard.now.get();
             let ticked = shard.store().tick(now.monotonic, now.proven).await;
-            // What cannot be seen to is told by the store's own loops.
+            // The store's own tasks report failures.
             let _ = ticked.and(shard.store().enforce_retention(now.proven).await.map(drop));
             replicas::log_starts_moved(&shard);
             cleaning::clean(&shard).await;
@@ -152,7 +154,7 @@ impl Life {
         self.is_moving.get()
     }
 
-    /// Tells the store the time alone: it looks whether there is room.
+    /// Runs only the store's tick, which checks the free space.
     pub fn look_at_space(&self) {
         if self.shard.store.get().is_some() {
             let shard = self.shard.clone();
@@ -192,12 +194,12 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
         match read_all(&log).await {
             Ok(content) => found.push((id, content)),
             Err(error) => {
-                let text = format!("what recovery has found cannot be read: {error}");
+                let text = format!("a recovered log cannot be read: {error}");
                 shard.events.push(Event::Broken(Some(id), text));
             }
         }
     }
-    assert!(shard.store.set(store).is_ok(), "a store is opened once in a life");
+    assert!(shard.store.set(store).is_ok(), "a store is opened once per process");
     shard.events.push(Event::Opened(found));
     shard.tell_coordinators(Change::LogsOpened);
     shard.tell_coordinators(Change::AppendsPossible);
@@ -211,12 +213,12 @@ fn parse(slices: &[bytes::Bytes]) -> Result<Vec<StoredBatch>, ReadError> {
     StoredBatch::parse_all(slices).ok_or_else(|| ReadError::Offline(NOT_BATCHES.into()))
 }
 
-/// Everything that a log holds.
+/// Reads the whole local log.
 async fn read_all(log: &PartitionLog<SimDisk>) -> Result<Content, ReadError> {
     read_up_to(log, log.offsets().log_end_offset).await
 }
 
-/// The same below an offset.
+/// Reads the local log up to `end`.
 pub(super) async fn read_up_to(log: &PartitionLog<SimDisk>, end: Offset) -> Result<Content, ReadError> {
     let start = log.local_start_offset();
     let (mut next, mut batches) = (start, Vec::new());
@@ -227,7 +229,7 @@ pub(super) async fn read_up_to(log: &PartitionLog<SimDisk>, end: Offset) -> Resu
         };
         let found = parse(&read.slices)?;
         if found.is_empty() && log.config().cleanup_compact {
-            // What is left has been compacted away.
+            // The remaining batches were compacted away.
             break;
         }
         if found.is_empty() {
@@ -240,7 +242,6 @@ pub(super) async fn read_up_to(log: &PartitionLog<SimDisk>, end: Offset) -> Resu
     Ok(Content::new(start, end, batches))
 }
 
-/// Where the data lies.
 pub(super) fn data_dir() -> &'static Path {
     Path::new("/data")
 }

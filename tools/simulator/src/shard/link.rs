@@ -1,4 +1,5 @@
-//! Links as a simulated process has them: streams of frames over the connections between brokers, which break and lose what was under way.
+//! Simulated links: streams of frames over the connections between brokers, which can break and lose
+//! in-flight frames.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,9 +24,9 @@ pub struct SimLink {
     peer: BrokerId,
     /// The broker that opened the link.
     dialer: BrokerId,
-    /// Counts the links of that one.
+    /// Identifies the link among those of the dialer.
     number: u64,
-    /// What it goes over.
+    /// The id of the connection that carries the link.
     connection: u64,
     limits: Limits,
     incoming: RefCell<VecDeque<Bytes>>,
@@ -41,7 +42,7 @@ impl SimLink {
         self.events.push(Event::Send(Address::Broker(self.peer), message));
     }
 
-    /// It is over, and the other side knows.
+    /// Closes the link without notifying the peer.
     fn end(&self) {
         self.is_closed.set(true);
         self.signal.wake();
@@ -94,12 +95,13 @@ impl NodeLink for SimLink {
     }
 }
 
-/// What a process knows of another broker.
+/// The state of the connection to another broker.
 #[derive(Default)]
 struct Peer {
-    /// The newest connection, and the longest frame that the broker takes.
+    /// The current connection's id, and the largest frame that the peer accepts.
     connection: Option<(u64, usize)>,
-    /// The newest connection that was heard of, by its beginning or by its end, which may come first.
+    /// The highest connection id that was reported as opened or closed. The two reports may arrive in either
+    /// order.
     newest: Option<u64>,
     /// Dialers that wait for the outcome of the next attempt to connect.
     dialers: Vec<oneshot::Sender<io::Result<()>>>,
@@ -108,7 +110,7 @@ struct Peer {
 /// All links of a process.
 pub struct Links {
     me: BrokerId,
-    /// The longest frame that this broker takes.
+    /// The largest replication frame that this broker accepts.
     takes: usize,
     peers: RefCell<BTreeMap<BrokerId, Peer>>,
     /// By dialer and number.
@@ -119,7 +121,7 @@ pub struct Links {
 }
 
 impl Links {
-    /// None yet. Numbers begin with `first`, which no earlier process of this broker has come to.
+    /// Link numbers start at `first`, which must exceed those of the broker's earlier processes.
     pub fn new(me: BrokerId, takes: usize, first: u64, events: Events) -> Self {
         Links {
             me,
@@ -132,7 +134,8 @@ impl Links {
         }
     }
 
-    /// There is a connection to another broker, which takes frames of so many bytes.
+    /// Registers a new connection to a peer that accepts frames of up to `max_frame_bytes`, and wakes the
+    /// dialers.
     pub fn connected(&self, peer: BrokerId, connection: u64, takes: usize) {
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(peer).or_default();
@@ -143,7 +146,7 @@ impl Links {
         }
     }
 
-    /// An attempt to connect failed, and with it all dials that wait.
+    /// Fails all pending dials after a failed connection attempt.
     pub fn unreachable(&self, peer: BrokerId, is_refused: bool) {
         let kind = if is_refused { io::ErrorKind::ConnectionRefused } else { io::ErrorKind::TimedOut };
         if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
@@ -151,7 +154,8 @@ impl Links {
         }
     }
 
-    /// A connection is gone. Returns the links that the peer opened over it: frames may still arrive on them.
+    /// Closes the outbound links of a broken connection. Returns its inbound links, on which frames may still
+    /// arrive.
     pub fn disconnected(&self, peer: BrokerId, connection: u64) -> Vec<Rc<SimLink>> {
         let mut peers = self.peers.borrow_mut();
         let known = peers.entry(peer).or_default();
@@ -173,7 +177,7 @@ impl Links {
         accepted
     }
 
-    /// Ends a link that the peer opened.
+    /// Closes a link locally and removes it.
     pub fn forget(&self, link: &SimLink) {
         link.end();
         self.links.borrow_mut().remove(&(link.dialer, link.number));
@@ -181,7 +185,7 @@ impl Links {
 
     /// Opens a link as soon as there is a connection. Fails if an attempt to connect fails first.
     pub async fn dial(&self, node: BrokerId, purpose: Purpose) -> Result<Rc<SimLink>, LinkError> {
-        // Dialing never completes at once.
+        // Dialing never completes immediately.
         yield_now().await;
         loop {
             let (dialer, attempt) = oneshot::channel();
@@ -208,7 +212,7 @@ impl Links {
         purpose: Purpose,
         there: usize,
     ) -> Rc<SimLink> {
-        // Only replication splits what it sends to fit the small limits.
+        // Only replication splits its frames to fit the small limits.
         let (here, there) =
             if purpose == Purpose::Replication { (self.takes, there) } else { (usize::MAX, usize::MAX) };
         let link = Rc::new(SimLink {
@@ -228,7 +232,8 @@ impl Links {
         link
     }
 
-    /// Something has come on a link. Returns a link that the peer just opened, with its purpose and its local number.
+    /// Handles a message on a link. If it opens a new link, returns the link with its purpose and its local
+    /// number.
     pub fn received(&self, from: BrokerId, message: LinkMessage) -> Option<(Rc<SimLink>, Purpose, u64)> {
         let LinkMessage { dialer, number, connection, part } = message;
         let id = (dialer, number);
@@ -236,7 +241,7 @@ impl Links {
             self.taken_in.set(self.taken_in.get() + 1);
             return Some((self.open(from, id, connection, purpose, takes), purpose, self.taken_in.get()));
         }
-        // Without a link it is late.
+        // Late messages for a removed link are dropped.
         let link = self.links.borrow().get(&id).cloned()?;
         match part {
             LinkPart::Frame(frame) => {

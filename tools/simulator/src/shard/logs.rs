@@ -1,4 +1,4 @@
-//! What outlives a broker's processes: its disks, and what the store has said of its logs.
+//! The state that outlives a broker's processes: its disks and the models of its logs.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -36,7 +36,7 @@ pub(super) struct Disks {
     pub damages: Rc<Cell<u64>>,
 }
 
-/// The disks of a stopped node, and what its store had said of them.
+/// A copy of the disks and log models of a stopped node.
 struct Backup {
     logs: SimDisk,
     metadata: MetadataStorage,
@@ -50,7 +50,7 @@ pub(super) fn copy_of(disk: &mut SimDisk) -> SimDisk {
     copy
 }
 
-/// See the module.
+/// A broker's disks, and the shard that currently runs on them, if any.
 pub struct Logs {
     disk: SimDisk,
     metadata: MetadataStorage,
@@ -58,7 +58,7 @@ pub struct Logs {
     bucket: Option<SimBucket>,
     pub(super) config: StoreConfig,
     log_config: LogConfig,
-    /// Of its processes; each has chances of its own.
+    /// Shared by all processes, except that each gets its own seed.
     character: Character,
     /// See [`Timers`].
     sync_us: u64,
@@ -67,15 +67,15 @@ pub struct Logs {
     backup: Option<Backup>,
     /// See [`Disks`].
     damages: Rc<Cell<u64>>,
-    /// The disk was told to fail: then the process has to end.
+    /// Whether a disk failure was injected, so that the process is expected to exit.
     is_disk_failing: bool,
     is_full: bool,
 }
 
 impl Logs {
-    /// A new disk. Sizes are small, and differ from one to the other.
+    /// Creates a machine with empty disks. Its size limits are small and random.
     pub fn new(me: BrokerId, profile: &Profile, settings: &Settings, random: &mut Random) -> Self {
-        let mut one_of = |sizes: &[usize]| *random.pick(sizes).expect("there are some");
+        let mut one_of = |sizes: &[usize]| *random.pick(sizes).expect("the list is not empty");
         let mut config = StoreConfig::new(data_dir(), 0, 1, Uuid::from_u128(1));
         config.journal.file_bytes = one_of(&[32 << 10, 64 << 10, 256 << 10]) as u64;
         config.journal.max_files = one_of(&[4, 8]);
@@ -90,7 +90,7 @@ impl Logs {
         let log_config = LogConfig {
             segment_bytes: one_of(&[2 << 10, 8 << 10, 32 << 10]) as u64,
             index_interval_bytes: 512,
-            // Longer than any run, and shorter than a clock may be ahead.
+            // Longer than any run, and shorter than a forward jump of the clock.
             retention_ms: 24 * 3_600_000,
             planted: settings.planted,
             ..LogConfig::default()
@@ -98,7 +98,7 @@ impl Logs {
         let sizes = FrameSizes {
             frame: one_of(&[1_000, 4_000, 1 << 20]),
             partition: one_of(&[100, 1_000, 1 << 20]),
-            // The same everywhere: followers say what they have taken when it is a certain part of this.
+            // The same on all brokers, because followers acknowledge after a fixed fraction of it.
             in_flight: 16_000,
         };
         let character = Character {
@@ -142,17 +142,17 @@ impl Logs {
         }
     }
 
-    /// With tiered storage.
+    /// Enables tiered storage if `bucket` is set.
     pub fn with_bucket(self, bucket: Option<SimBucket>) -> Self {
         Logs { bucket, ..self }
     }
 
-    /// The longest frame that this broker takes from others. Bytes.
+    /// The largest replication frame that this broker accepts.
     pub fn takes(&self) -> usize {
         self.character.takes
     }
 
-    /// A process begins.
+    /// Creates the executor and the shard of a new process.
     pub fn begin_life(&mut self, seed: u64, conditions: Conditions) {
         let timers = Timers::new(seed, self.sync_us, conditions);
         let of_disk = timers.clone();
@@ -178,15 +178,15 @@ impl Logs {
     }
 
     fn life(&self) -> &Life {
-        self.life.as_ref().expect("only a process works with its logs")
+        self.life.as_ref().expect("the process is running")
     }
 
-    /// The shard of the present process.
+    /// The shard of the current process.
     pub fn shard(&self) -> &Rc<Shard> {
         &self.life().shard
     }
 
-    /// What the process's clocks show.
+    /// Sets the process's clocks.
     pub fn set_now(&self, now: Now) {
         self.shard().now.set(now);
     }
@@ -196,23 +196,21 @@ impl Logs {
         self.life().start(self.config.clone());
     }
 
-    /// The logs that there are.
+    /// The ids of all local logs.
     pub fn ids(&self) -> Vec<TopicIdPartition> {
         self.known.keys().copied().collect()
     }
 
-    /// A log, if it is there.
+    /// Returns a log if it exists and the store is open.
     pub fn log(&self, id: TopicIdPartition) -> Option<PartitionLog<SimDisk>> {
         self.known.get(&id)?;
         self.life.as_ref()?.shard.store.get()?.partition(&id)
     }
 
-    /// What the store has said of a log.
     pub fn known(&self, id: TopicIdPartition) -> Option<&KnownLog> {
         self.known.get(&id)
     }
 
-    /// The same, for who checks.
     pub fn known_mut(&mut self, id: TopicIdPartition) -> Option<&mut KnownLog> {
         self.known.get_mut(&id)
     }
@@ -224,12 +222,13 @@ impl Logs {
             .or(self.known.get(&id).map(|known| known.memory.start()))
     }
 
-    /// What a crash would leave at least, as the store has said.
+    /// The content that the store has reported as durable.
     pub fn durable(&self, id: TopicIdPartition) -> Option<&Content> {
         self.known.get(&id).map(|known| &known.durable)
     }
 
-    /// Reads some batches from an offset up to another, for a consumer, and which transactions were aborted if it wants to know. [`Event::Read`] brings them.
+    /// Starts a consumer's read of `from..upper`, optionally with the aborted transactions. [`Event::Read`]
+    /// delivers the result.
     pub fn read(
         &self,
         id: TopicIdPartition,
@@ -243,7 +242,7 @@ impl Logs {
         }
     }
 
-    /// Tells the store the time; old segments may go.
+    /// Starts a round of log maintenance.
     pub fn maintain(&mut self, now: Now) {
         self.disk.set_time(now.wall.0);
         self.life().maintain();
@@ -256,12 +255,12 @@ impl Logs {
         }
     }
 
-    /// Whether such a move is in progress.
+    /// Whether a move between directories is in progress.
     pub fn is_moving(&self) -> bool {
         self.life.as_ref().is_some_and(Life::is_moving)
     }
 
-    /// Time has passed, or the disk is another.
+    /// Applies the current time and disk conditions.
     pub fn update(&mut self, conditions: Conditions) {
         let Some(life) = &self.life else { return };
         life.shard.timers.update(conditions);
@@ -277,12 +276,12 @@ impl Logs {
         if is_full { self.disk.fill_up() } else { self.disk.make_room() }
     }
 
-    /// When something happens by itself next. µs.
+    /// The deadline of the shard's next timer.
     pub fn next_due_us(&self) -> Option<u64> {
         self.life.as_ref()?.shard.timers.next_due_us()
     }
 
-    /// Lets everything go on that can. [`Logs::next_event`] tells what has happened.
+    /// Runs until all tasks are blocked. [`Machine::next_event`] returns the resulting events.
     pub fn run(&mut self) {
         if let Some(life) = &mut self.life {
             life.run();
@@ -290,13 +289,14 @@ impl Logs {
         }
     }
 
-    /// The next thing that has happened and of which nobody has heard.
+    /// Returns the shard's next event after applying it to the log models. An event that contradicts them, or
+    /// a failure that no fault explains, becomes a violation.
     pub fn next_event(&mut self) -> Option<Event> {
         let event = self.life.as_ref()?.shard.events.pop()?;
         known::note(&mut self.known, &event);
         Some(match event {
             Event::Opened(found) => self.opened(found),
-            // Without any room a store cannot be opened.
+            // A store cannot be opened on a full disk.
             Event::Failed(why) if !self.is_disk_failing && !self.is_full => Event::Broken(None, why),
             Event::NotLoaded(id) if !self.is_disk_failing && !self.is_damaged() => {
                 Event::Broken(Some(id), format!("the coordinator of {id} cannot be loaded"))
@@ -321,19 +321,19 @@ impl Logs {
         })
     }
 
-    /// Where the store lets a log begin now. What lies before is forgotten.
+    /// Advances the model to the log's local start offset, and returns that offset.
     pub fn follow_log_start(&mut self, id: TopicIdPartition) -> Option<Offset> {
         let start = self.log(id)?.local_start_offset();
         self.known.get_mut(&id)?.advance_start(start);
         Some(start)
     }
 
-    /// Recovery is done. Everything is there that was said to be durable, and nothing that was never written.
+    /// Checks that recovery has found all durable batches, and none that was never written.
     fn opened(&mut self, found: Vec<(TopicIdPartition, Content)>) -> Event {
         let former = std::mem::take(&mut self.known);
         for (id, content) in found {
             let log = self.life().shard.store.get().and_then(|store| store.partition(&id));
-            // What tiered storage writes to a log is known only when it is complete.
+            // The model learns of a restored or cloned log only when it is complete.
             let is_loading = self.bucket.is_some()
                 && log.as_ref().is_none_or(|log| log.topic().starts_with(CLONES))
                 || self.shard().metadata.image.current().restoring().is_some();
@@ -354,7 +354,8 @@ impl Logs {
         Event::Opened(Vec::new())
     }
 
-    /// From now on the disk fails: whoever writes has to end.
+    /// Makes the log disk fail after `after` more operations of kind `op`. A process that writes to it must
+    /// then exit.
     pub fn fail_disk(&mut self, op: SimOp, after: u64) {
         self.disk.fail_after(op, after);
         self.is_disk_failing = true;
@@ -365,9 +366,9 @@ impl Logs {
         self.is_disk_failing
     }
 
-    /// The process ends without warning, or the power fails: of what was not synced any sectors have reached the disk.
+    /// Simulates a crash or a power failure, in which an arbitrary subset of the unsynced sectors survives.
     pub fn crash(&mut self, random: u64) {
-        // A start that has moved may be on the disk before anybody is told of it.
+        // A new log start offset may be durable before it is reported.
         for id in self.ids() {
             let start = self.log(id).map(|log| log.local_start_offset());
             if let (Some(start), Some(known)) = (start, self.known.get_mut(&id)) {
@@ -420,11 +421,11 @@ impl Logs {
         self.backup.is_some()
     }
 
-    /// Puts the backup of a stopped node back.
+    /// Restores the backup of a stopped node.
     pub fn restore(&mut self) {
         if let Some(backup) = self.backup.take() {
             (self.disk, self.metadata, self.known) = (backup.logs, backup.metadata, backup.known);
-            // Its compacted logs are repaired.
+            // The broker will repair the restored compacted logs.
             self.damages.set(self.damages.get() + 1);
         }
     }
@@ -445,8 +446,8 @@ impl Logs {
         damage::damage_file(&self.disk, is_relied_on, random)
     }
 
-    /// Flips a bit of a batch below `end`. Returns the offsets that the replica cannot vouch for afterwards: those between the batch's neighbors.
-    /// None of them is in `except`.
+    /// Flips a bit of a batch below `end`. Returns the offsets that become suspect, which are those between
+    /// the batch's neighbors. Does nothing if they overlap `except`.
     pub fn flip_in_batch(
         &mut self,
         id: TopicIdPartition,

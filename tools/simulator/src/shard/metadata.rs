@@ -1,4 +1,5 @@
-//! The shard as it follows the metadata: its logs, replicas and coordinators come and go by the broker's own code.
+//! The shard as the host of the engine code that applies metadata, which creates and removes logs, replicas
+//! and coordinators.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -71,7 +72,7 @@ impl MetadataHost for Shard {
         home::leadership_changed(self);
     }
 
-    /// All settings are the same for the whole run.
+    /// Broker settings do not change during a run.
     fn configs_changed(self: &Rc<Self>) {}
 
     fn note_commit(&self, event: CommitEvent<'_>) {

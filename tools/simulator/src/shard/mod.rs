@@ -1,21 +1,22 @@
-//! The shard of each simulated broker: the broker's own controller, replication and hosted coordinators over storage's own store, on a disk that outlives its processes.
+//! The shard of a simulated broker. It runs the real controller, replication, coordinators and store, on
+//! simulated disks that persist across restarts.
 //!
-//! | module | owns |
+//! | module | contents |
 //! |---|---|
-//! | [`logs`] | the disk, and what outlives a process |
-//! | [`life`] | the tasks of one process, and the executor that runs them |
-//! | [`host`] | what the shard is to the broker's replication |
-//! | [`controller`], [`voters`] | what it is to the broker's controller |
-//! | [`metadata`] | what it is to the broker's code that follows the metadata |
-//! | [`coordinators`], [`transactions`], [`znodes`] | what it is to the broker's coordinators of groups and of transactions, and to the tree of znodes |
-//! | [`cleaning`], [`scrub`] | compaction and the scrub |
-//! | [`remote`] | what it is to tiered storage |
-//! | [`moves`] | moves of replicas between data directories |
-//! | [`damage`] | what faults do to its files |
-//! | [`link`], [`asking`] | links to other brokers, and what is asked of them about transactions |
-//! | [`event`] | what the shard tells of itself |
-//! | [`known`], [`content`] | what the store has said of its logs, and what logs consist of |
-//! | [`timers`] | virtual time for tasks |
+//! | [`machine`] | The disks, and other state that outlives a process |
+//! | [`incarnation`] | The executor and tasks of one process |
+//! | [`host`] | The `Shard`, and its host traits for replication |
+//! | [`controller`], [`voters`] | Hosting of the controller |
+//! | [`metadata`] | Hosting of the code that applies metadata |
+//! | [`coordinators`], [`transactions`], [`znodes`], `queues` | Hosting of coordinators, the znode tree and share partitions |
+//! | [`compaction`], [`scrub`] | Compaction and the scrub |
+//! | [`remote`] | Hosting of tiered storage |
+//! | [`moves`] | Moves of replicas between data directories |
+//! | [`damage`] | Injected file corruption |
+//! | [`link`], [`rpc`] | Links and requests to other brokers |
+//! | [`event`] | The events that the shard emits |
+//! | [`log_model`], [`content`] | The expected content of each log |
+//! | [`timers`] | Virtual time for tasks |
 
 mod asking;
 mod cleaning;

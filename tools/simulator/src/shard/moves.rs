@@ -1,7 +1,7 @@
 //! Moves of replicas to another data directory.
 //!
-//! A simulated broker has one shard, so the replica resumes in its old directory. A temporary store takes over the copy instead, on a snapshot of
-//! the disk after a power loss.
+//! A simulated broker has one shard, so the replica resumes in its old directory. A temporary store takes
+//! over the copy instead, on a snapshot of the disk after a power loss.
 
 use std::path::Path;
 use std::pin::pin;
@@ -33,7 +33,8 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
     // Faults make moves fail.
     if let Ok(mut copy) = copy_live(shard, &log).await {
         set_directory(shard, id, true, None).await;
-        // A copy has the undetected damage of its source, and a reassignment may have deleted the source by now.
+        // A copy has the undetected damage of its source, and a reassignment may have deleted the source by
+        // now.
         if copy.finish().await.is_ok()
             && log.is_movable()
             && was_intact
@@ -50,7 +51,7 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
     let _ = remove_staged(&shard.disks.logs, Path::new(TARGET), id).await;
 }
 
-/// Copies slowly, so that truncation, retention and compaction change the log meanwhile.
+/// Copies slowly, so that truncation, retention and compaction change the log during the copy.
 async fn copy_live(shard: &Shard, log: &PartitionLog<SimDisk>) -> Result<LogMove<SimDisk>, MoveError> {
     let mut copy = LogMove::begin(log.clone(), Path::new(TARGET)).await?;
     let pace = async |_, _| {

@@ -55,11 +55,11 @@ impl ShareHost for Shard {
         job()
     }
 
-    /// The admin client creates it.
     fn acl_rules(&self) -> Option<Arc<Rules>> {
         None
     }
 
+    /// The admin client creates the topic.
     async fn prepare_dead_letter_topic(self: &Rc<Self>, _: &str) -> Result<(), String> {
         Ok(())
     }

@@ -18,7 +18,7 @@ use super::{Event, Shard};
 use crate::random::Random;
 use crate::tiering::BucketClient;
 
-/// So small that there are pages, multipart uploads and readers that wait for memory.
+/// Settings with limits small enough to cause pages, multipart uploads and readers that wait for memory.
 pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
     let mut random = Random::new(seed);
     RemoteSettings {
@@ -26,7 +26,7 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
         memory_bytes: 8_000 << random.below(5),
         chunk_bytes: 1_500 << random.below(3),
         part_bytes: 700 << random.below(3),
-        // The same on all nodes, or they could not write a chunk again as it was.
+        // The same on all nodes, so that any of them can rewrite a chunk identically.
         block_bytes: 400,
         upload_interval_ms: 300,
         upload_delay_max_ms: 200 << random.below(5),
@@ -85,7 +85,7 @@ impl RemoteHost for Shard {
         &self.remote
     }
 
-    /// The admin client creates it.
+    /// The admin client creates the catalog's topic.
     async fn create_catalog(self: &Rc<Self>) -> Result<(), ErrorCode> {
         Ok(())
     }

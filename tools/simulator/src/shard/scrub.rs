@@ -1,4 +1,4 @@
-//! The broker's scrub, and the check that tells when a damaged node is repaired.
+//! Runs the broker's scrub, and detects when a damaged node is repaired.
 
 use std::rc::Rc;
 
@@ -11,9 +11,10 @@ use super::event::Event;
 use super::host::Shard;
 use super::life::read_up_to;
 
-/// Runs now and then, so that readers often meet damage first. Must not run beside compaction.
+/// Scrubs only occasionally, so that readers often hit damage first. Must not run concurrently with
+/// compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
-    // The start has yet to mark the restored logs.
+    // Startup has not marked the restored logs yet.
     if shard.read_identity().is_ok_and(|known| known.is_some_and(|known| known.has_stale_logs)) {
         return;
     }
@@ -24,10 +25,10 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     if stats.undrained_bytes > 0 {
         shard.events.push(Event::Count("retained files seen"));
     }
-    // A repair may have hidden false damage since the last time.
+    // A repair on an undamaged node reveals a false positive since the last call.
     let repaired = (damages == 0).then_some(stats.repaired_segments);
     if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
-        shard.tell(Event::Broken(None, "a log was taken for damaged".to_owned()));
+        shard.tell(Event::Broken(None, "an intact log was treated as damaged".to_owned()));
     }
     let is_due = shard.random.borrow_mut().one_in(if damages > 0 { 3 } else { 20 });
     if is_due {

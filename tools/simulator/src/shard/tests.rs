@@ -1,4 +1,4 @@
-//! How a shard follows the metadata where order matters: the broker's own code on a simulated disk, whose operations take their time.
+//! Tests of order-sensitive metadata changes, with the engine's code on a simulated disk that has latency.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -34,22 +34,22 @@ use crate::settings::Settings;
 const ME: BrokerId = BrokerId(0);
 const OTHER: BrokerId = BrokerId(1);
 
-/// A broker that follows what a test commits.
+/// A broker that applies the metadata that a test commits.
 struct Broker {
     logs: Logs,
     now_us: u64,
-    /// What the controller has, always up to date.
+    /// The controller's image, which is always up to date.
     committed: MetadataImage,
-    /// What the shard applies next, in place of a quorum.
+    /// Feeds the shard in place of a quorum.
     batches: mpsc::UnboundedSender<Batch>,
     index: u64,
     applied: u64,
-    /// Logs that were made and deleted, in order.
+    /// Log creations (`true`) and deletions (`false`), in order.
     history: Vec<(TopicIdPartition, bool)>,
 }
 
 impl Broker {
-    /// It is registered, and its store is open, without logs.
+    /// Creates a registered broker with an open, empty store.
     fn new() -> Self {
         let mut random = Random::new(1);
         let mut profile = Profile::draw(&mut random);
@@ -90,7 +90,7 @@ impl Broker {
         broker
     }
 
-    /// Commits one entry. The shard gets to it when it is run.
+    /// Commits one entry, which the shard applies when it next runs.
     fn commit(&mut self, records: impl Into<Vec<MetadataRecord>>) {
         let records = records.into();
         self.index += 1;
@@ -98,7 +98,7 @@ impl Broker {
         self.batches.unbounded_send(Batch::Records(records)).unwrap();
     }
 
-    /// The same, but the shard gets a snapshot in the place of the entry.
+    /// Like `commit`, but the shard receives a snapshot instead of the entry.
     fn commit_as_snapshot(&mut self, records: &[MetadataRecord]) {
         self.index += 1;
         self.committed.replay_all(records).unwrap();
@@ -106,7 +106,7 @@ impl Broker {
         self.batches.unbounded_send(Batch::Image(image)).unwrap();
     }
 
-    /// Lets the shard do what it can without the disk, or what the disk has done meanwhile.
+    /// Runs the shard's ready tasks without advancing time.
     fn run(&mut self) {
         let monotonic = MonotonicMs(self.now_us as i64 / 1_000);
         let (wall, proven) = (WallClockMs(monotonic.0), ProvenWallClockMs(monotonic.0));
@@ -123,14 +123,14 @@ impl Broker {
         }
     }
 
-    /// Lets time pass until the next thing happens.
+    /// Advances time to the next timer.
     fn step(&mut self) {
-        self.now_us = self.logs.next_due_us().expect("something waits for the disk");
+        self.now_us = self.logs.next_due_us().expect("a disk operation is pending");
         self.logs.update(Conditions { now_us: self.now_us, ..Conditions::default() });
         self.run();
     }
 
-    /// Lets time pass until the shard has done everything that follows from what is committed, and coordinators are loaded.
+    /// Advances time until the shard has applied all committed entries and loaded its coordinators.
     fn settle(&mut self) {
         self.run();
         while self.applied < self.index || self.is_loading() {
@@ -138,7 +138,7 @@ impl Broker {
             self.step();
         }
         assert_eq!(*self.logs.shard().image(), self.committed);
-        assert_eq!(self.stored(), self.logs.ids(), "what the store has is what it has told of");
+        assert_eq!(self.stored(), self.logs.ids(), "the store has reported all its logs");
     }
 
     fn stored(&self) -> Vec<TopicIdPartition> {
@@ -150,7 +150,7 @@ impl Broker {
         coordinators.iter().any(|partition| matches!(*partition.state.borrow(), PartitionState::Loading))
     }
 
-    /// Appends a record to a log, and brings it to its segment: the partition's directory is not empty then.
+    /// Appends a record and flushes it to a segment, so that the partition's directory is not empty.
     fn fill(&mut self, id: TopicIdPartition) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(0, None, Some(b"value"), &[]);
@@ -178,7 +178,7 @@ impl Broker {
         }
     }
 
-    /// The partitions whose groups it coordinates.
+    /// The partitions for which the broker has a group coordinator.
     fn coordinated(&self) -> BTreeSet<i32> {
         self.logs.shard().groups().coordinators.partitions().iter().map(|partition| partition.index).collect()
     }
@@ -188,12 +188,12 @@ fn held_by(replicas: &[BrokerId]) -> PartitionImage {
     PartitionImage::new(replicas[0], replicas.into(), replicas.into())
 }
 
-/// A topic with one partition, which this broker alone has.
+/// A topic with one partition, whose only replica is on this broker.
 fn topic(id: u128, name: &str) -> MetadataRecord {
     large_topic(id, name, 1)
 }
 
-/// A topic with so many of them.
+/// Like `topic`, with the given number of partitions.
 fn large_topic(id: u128, name: &str, partitions: i32) -> MetadataRecord {
     MetadataRecord::Topic {
         topic_id: Uuid::from_u128(id),
@@ -207,7 +207,7 @@ fn remove(id: u128) -> MetadataRecord {
     MetadataRecord::RemoveTopic { topic_id: Uuid::from_u128(id) }
 }
 
-/// The topic's first partition has other replicas.
+/// A record that reassigns the topic's first partition.
 fn moved(id: u128, replicas: &[BrokerId], epoch: i32) -> MetadataRecord {
     let state =
         PartitionImage { partition_epoch: epoch, leader_epoch: LeaderEpoch(epoch), ..held_by(replicas) };
@@ -229,8 +229,8 @@ fn a_partition_that_is_deleted_while_its_log_is_made_leaves_nothing() {
         let mut broker = Broker::new();
         broker.commit([large_topic(1, "t", PARTITIONS as i32)]);
         broker.run();
-        assert!(broker.history.len() < PARTITIONS, "the disk has yet to make some of the logs");
-        assert!(broker.logs.shard().image().topic("t").is_none(), "who finds a partition finds its log");
+        assert!(broker.history.len() < PARTITIONS, "some logs are not created yet");
+        assert!(broker.logs.shard().image().topic("t").is_none(), "a partition is visible only with its log");
         broker.commit([change]);
         broker.settle();
         let deleted = broker.history.iter().filter(|(_, is_made)| !is_made).count();
@@ -289,7 +289,7 @@ fn a_partition_that_comes_back_begins_with_an_empty_log() {
     broker.commit([moved(1, &[OTHER, ME], 2)]);
     broker.settle();
     assert_eq!(broker.history, [(partition(1), true), (partition(1), false), (partition(1), true)]);
-    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "it follows the other one");
+    assert!(broker.logs.shard().replicas().get(&partition(1)).is_some(), "the replica is a follower");
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn coordinators_begin_and_end_with_their_partitions() {
     broker.settle();
     assert_eq!(broker.coordinated(), BTreeSet::from([0]));
 
-    // Its coordinator does not append any more when the log goes.
+    // The coordinator stops before its log is deleted.
     broker.commit([remove(1)]);
     broker.run();
     assert_eq!(broker.coordinated(), BTreeSet::new());
@@ -379,7 +379,7 @@ fn after_a_repeated_marker_answers_still_wait_for_the_end_of_the_log() {
             .outcome
             .last_offset
     });
-    assert_eq!(offsets, [0, 1, 0].map(Offset), "the third one is known to be the first");
+    assert_eq!(offsets, [0, 1, 0].map(Offset), "the third marker is a duplicate of the first");
     let awaited = shard.groups().coordinators.partition(0).unwrap().last_appended().unwrap();
     assert_eq!(awaited.outcome.last_offset, Offset(1));
 }

@@ -1,4 +1,4 @@
-//! Virtual time for tasks: whoever sleeps is woken by the world's events, and what a disk does takes its time.
+//! Timers in virtual time, which the world's events fire, and the latency of disk operations.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,29 +11,26 @@ use storage::disk::sim::SimOp;
 
 use crate::random::Random;
 
-/// What a disk is like at present.
+/// The current time, and the state of a node's disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Conditions {
-    /// Virtual time, µs.
     pub now_us: u64,
-    /// Whether the disk takes very long.
+    /// Whether writes and syncs have a very high latency.
     pub is_slow: bool,
-    /// Whether it has no room.
+    /// Whether the log disk is full.
     pub is_full: bool,
 }
 
-/// See the module.
 pub struct Timers {
     conditions: Cell<Conditions>,
     sleepers: RefCell<BTreeMap<(u64, u64), oneshot::Sender<()>>>,
     next_sleeper: Cell<u64>,
     random: RefCell<Random>,
-    /// The longest sync of a disk that is not slow. µs.
+    /// The maximum sync latency of a healthy disk.
     sync_us: u64,
 }
 
 impl Timers {
-    /// Nobody sleeps.
     pub fn new(seed: u64, sync_us: u64, conditions: Conditions) -> Rc<Self> {
         Rc::new(Timers {
             conditions: Cell::new(conditions),
@@ -44,7 +41,7 @@ impl Timers {
         })
     }
 
-    /// Time has passed; whoever has slept long enough wakes up.
+    /// Advances time, and fires the timers that are due.
     pub fn update(&self, conditions: Conditions) {
         self.conditions.set(conditions);
         let mut sleepers = self.sleepers.borrow_mut();
@@ -58,17 +55,16 @@ impl Timers {
         self.conditions.get().now_us
     }
 
-    /// When somebody wakes up next.
+    /// The deadline of the next timer.
     pub fn next_due_us(&self) -> Option<u64> {
         let mut sleepers = self.sleepers.borrow_mut();
-        // Many do not sleep to the end.
+        // Many timers are canceled before they fire.
         while let Some(given_up) = sleepers.first_entry().filter(|first| first.get().is_canceled()) {
             given_up.remove();
         }
         sleepers.keys().next().map(|(due_us, _)| *due_us)
     }
 
-    /// Waits.
     pub fn sleep(&self, us: u64) -> LocalBoxFuture<'static, ()> {
         let (wake, woken) = oneshot::channel();
         let number = self.next_sleeper.replace(self.next_sleeper.get() + 1);
@@ -76,12 +72,12 @@ impl Timers {
         woken.map(|_| ()).boxed_local()
     }
 
-    /// Takes as long as one operation on `metadata.log`, whose writes include their sync.
+    /// Sleeps for the latency of one operation on `metadata.log`, whose writes include a sync.
     pub fn write_through_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
         self.disk_operation(if op == SimOp::Write { SimOp::Sync } else { op })
     }
 
-    /// Takes as long as one operation of the disk.
+    /// Sleeps for the latency of one disk operation.
     pub fn disk_operation(&self, op: SimOp) -> LocalBoxFuture<'static, ()> {
         let is_slow = self.conditions.get().is_slow;
         let random = &mut *self.random.borrow_mut();
@@ -90,7 +86,7 @@ impl Timers {
             SimOp::Sync => random.between(300, self.sync_us),
             SimOp::Write if is_slow => random.between(1_000, 100_000),
             SimOp::Write => random.between(20, 300),
-            // Most of what is read, and the names, are in memory.
+            // Most reads and metadata operations hit a cache.
             SimOp::Read | SimOp::Meta if random.one_in(6) => random.between(50, 2_000),
             SimOp::Read | SimOp::Meta => return ready(()).boxed_local(),
         };

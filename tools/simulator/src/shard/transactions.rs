@@ -20,7 +20,7 @@ use protocol::ErrorCode;
 use super::host::Shard;
 use crate::settings;
 
-/// What transactions are like here: epochs run out soon if the first one is high.
+/// The transaction settings. A high `first_epoch` exhausts a producer's epochs quickly.
 pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> TransactionConfig {
     TransactionConfig {
         transaction_max_timeout_ms: settings::TRANSACTION_MAX_TIMEOUT_MS,
@@ -32,7 +32,7 @@ pub(super) fn transaction_config(first_epoch: i16, planted: Planted) -> Transact
 }
 
 impl Shard {
-    /// Another broker asks something about transactions over this connection.
+    /// Handles a request from another broker, and responds on the same connection.
     pub fn asked(self: &Rc<Self>, from: BrokerId, connection: u64, number: u64, frame: Bytes) {
         let shard = Rc::clone(self);
         self.spawn(Box::pin(async move {
@@ -41,7 +41,7 @@ impl Shard {
         }));
     }
 
-    /// A transactional id of this shard's coordinators that is in a transaction, if there is one.
+    /// The state of an ongoing or prepared transaction of this shard's coordinators, if any.
     pub fn open_transaction(&self) -> Option<TransactionState> {
         let mut open = None;
         let is_open =
@@ -64,12 +64,12 @@ impl TransactionHost for Shard {
         Fut: Future<Output = R> + 'static,
         R: Send + 'static,
     {
-        // There is one shard. What keeps its order has happened when `f` returns.
+        // There is only one shard. Order-sensitive work is done when `f` returns.
         f(self)
     }
 
     async fn next_producer_id(self: &Rc<Self>) -> Result<i64, ErrorCode> {
-        // Later ones are higher, whoever asks: so it can be told which producer is the latest.
+        // Ids increase with time across all brokers, so that the oracle can identify the latest producer.
         let last = self.last_producer_id.get();
         let next = (self.timers.now_us() as i64 * settings::BROKERS_MAX + i64::from(self.me.0))
             .max(last + settings::BROKERS_MAX);

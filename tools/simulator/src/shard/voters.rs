@@ -1,4 +1,5 @@
-//! The requests with which a voter replaces its former self. In a broker, `server` decodes them; the decisions are the engine's.
+//! The requests with which a voter replaces its old directory id in the quorum. In a real broker, `server`
+//! decodes them. The engine makes the decisions in both cases.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::host::Shard;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `None` for any other request.
+/// Handles DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Returns `None` for any other request.
 pub(super) async fn answer(shard: Rc<Shard>, frame: Bytes) -> Option<Few<Bytes>> {
     let (header, mut body) = decode_request_header(&frame).ok()?;
     let version = header.request_api_version;

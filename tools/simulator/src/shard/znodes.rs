@@ -1,4 +1,4 @@
-//! The shard as the host of the tree of znodes. Clients connect to the broker that leads it: nothing is relayed here.
+//! The shard as the host of the znode tree. Clients connect to the tree's leader, so nothing is relayed.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -16,10 +16,10 @@ use super::host::Shard;
 use crate::message::{Address, Response, ZnodeTraffic};
 use crate::settings;
 
-/// The lower bits of a connection's id are the number that its client has given it; the others say which client that is.
+/// The number of low bits of a connection id that hold the client's connection number. The high bits hold the
+/// client's index.
 const NUMBER_BITS: u32 = 32;
 
-/// What the tree is like here.
 pub(super) fn znode_settings(planted: Planted) -> ZnodeSettings {
     ZnodeSettings {
         tick_ms: settings::ZOOKEEPER_TICK_MS,
@@ -30,7 +30,7 @@ pub(super) fn znode_settings(planted: Planted) -> ZnodeSettings {
 }
 
 impl Shard {
-    /// Takes what comes over a connection of one of ZooKeeper's clients.
+    /// Passes the traffic of a ZooKeeper client to the tree.
     pub fn take_znode_traffic(self: &Rc<Self>, client: usize, number: u64, traffic: ZnodeTraffic) {
         let connection = ConnectionId((client as u64) << NUMBER_BITS | number);
         let take = |incoming| home::take(self, connection, incoming);

@@ -1,8 +1,9 @@
 //! Accidents with tiered storage. None destroys the last copy of a record, so none may be lost.
 //!
-//! Under load, a chunk is lost or changed while its replicas still have the records, and a snapshot of the cluster is started beside
-//! it. At rest, a catalog is rolled back, all log disks are lost together, and objects are destroyed. Those break what the oracle assumes
-//! about replicas, so from then on only the restore points and the health check are judged.
+//! Under load, a chunk is lost or corrupted while its replicas still have the records, or a snapshot of the
+//! cluster is started alongside it. At rest, a catalog is rolled back, all log disks are lost together, or
+//! objects are destroyed. These break the oracle's assumptions about replicas, so afterwards only the restore
+//! points and the health check are verified.
 
 use std::rc::Rc;
 
@@ -22,16 +23,16 @@ use crate::Settings;
 use crate::shard::Shard;
 use crate::world::World;
 
-/// How long the copy of a cluster runs. µs.
+/// How long the copy of a cluster runs.
 const COPY_RUNS_US: u64 = 8_000_000;
-/// The health check notices a damaged object within this time: a pass of the slowest scrub. µs.
+/// The health check must detect a damaged object within this time, which is one pass of the slowest scrub.
 const DETECTION_US: u64 = 40_000_000;
 
 /// A copy of all disks of a cluster.
 pub struct Snapshot {
     world: World,
     lease_epoch: u64,
-    /// When it was started. µs.
+    /// When the copy was started, if it was.
     started_us: Option<u64>,
 }
 
@@ -42,7 +43,7 @@ impl Snapshot {
 }
 
 impl World {
-    /// One of the accidents that leave the oracle's assumptions intact.
+    /// Injects one of the accidents that leave the oracle's assumptions intact.
     pub(crate) fn accident_under_load(&mut self) {
         match self.random.below(4) {
             0 => self.snapshot_or_start(),
@@ -50,7 +51,8 @@ impl World {
         }
     }
 
-    /// Takes a snapshot, or starts it once the cluster has renewed its lease. Before that, either of the two may become the owner.
+    /// Takes a snapshot, or starts it once the cluster has renewed its lease. Before that, either of the two
+    /// may become the owner.
     fn snapshot_or_start(&mut self) {
         let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.truth.backup().cloned()) else {
             return;
@@ -87,13 +89,15 @@ impl World {
         }
     }
 
-    /// Otherwise a snapshot might already have the next renewal.
+    /// Whether the metadata log has no uncommitted entries. Otherwise a snapshot might already contain the
+    /// next lease renewal.
     fn has_applied_all_metadata(&self) -> bool {
         let status = self.active_controller().and_then(|node| self.quorum_status(node));
         status.is_some_and(|status| status.last <= self.oracle.truth_index())
     }
 
-    /// After every event. The copy's user deletes a topic, and its oracle is ignored.
+    /// Advances the started copy after every event. An operator deletes a topic in the copy, and its oracle
+    /// is ignored.
     pub(crate) fn follow_snapshot(&mut self) {
         let Some(Snapshot { world, started_us: Some(started_us), .. }) = self.snapshot.as_deref_mut() else {
             return;
@@ -118,7 +122,7 @@ impl World {
         }
     }
 
-    /// The chunks that the leaders list themselves.
+    /// The chunks that the leaders' manifests list directly rather than through pages.
     fn recent_chunks(&self) -> Vec<(TopicIdPartition, Extent)> {
         let manifests =
             self.partitions().filter(|(_, state)| state.leader.is_some()).filter_map(|(id, state)| {
@@ -134,8 +138,8 @@ impl World {
         chunks.collect()
     }
 
-    /// Destroys a chunk whose records all replicas have. A new replica would not copy them, and a clone or a restored
-    /// cluster has only the chunk.
+    /// Damages a chunk whose records all replicas still have. Skipped if replicas can move, because a new one
+    /// would not copy the records, and if a clone or a restored cluster has only the chunk.
     fn damage_local_chunk(&mut self) {
         let has_fixed_replicas = self.profile.admin_pace_us.is_none() && !self.profile.rebalances;
         let has_clones = self.oracle.truth.topics().any(|topic| topic.name.starts_with(super::CLONES));
@@ -171,7 +175,7 @@ impl World {
         self.oracle.count("damaged objects", 1);
     }
 
-    /// Why the health check reports tiered storage.
+    /// The first tiered storage problem that a health check reports.
     pub(crate) fn tiering_problem(&self) -> Option<String> {
         self.nodes
             .iter()
@@ -179,7 +183,7 @@ impl World {
             .find_map(|node| problem(&**node.shard.shard()))
     }
 
-    /// Ends a run that has come to rest.
+    /// Injects two accidents into a cluster that has converged, and waits for recovery from each.
     pub(crate) fn accidents_at_rest(&mut self) {
         self.oracle.judges_only_bucket = true;
         for _ in 0..2 {
@@ -212,7 +216,7 @@ impl World {
         (0..self.nodes.len()).for_each(|node| self.start(node));
     }
 
-    /// The catalogs go back to manifests that end earlier, or lose them, as if outdated replicas had been elected.
+    /// Resets the catalogs to earlier manifests or removes them, as if outdated replicas had been elected.
     fn roll_back_catalogs(&mut self) {
         self.trace.note(|| "the catalogs are rolled back".to_owned());
         self.oracle.count("catalogs rolled back", 1);
@@ -238,14 +242,16 @@ impl World {
         self.restart_all(|_, _| ());
     }
 
-    /// Every replica of every partition is lost, also of the catalog. Only the metadata and the bucket are left.
+    /// Destroys every replica of every partition, including the catalog. Only the metadata and the bucket
+    /// remain.
     fn lose_log_disks(&mut self) {
         self.trace.note(|| "all log disks are lost".to_owned());
         self.oracle.count("losses of all log disks", 1);
         self.restart_all(|world, node| world.nodes[node].shard.wipe(world.random.bits(), false));
     }
 
-    /// What the health check advises for partitions without a leader, once all brokers are back.
+    /// Elects unclean leaders for leaderless partitions once all brokers are unfenced, as the health check
+    /// advises.
     fn elect_uncleanly(&self) {
         if (0..self.nodes.len()).all(|node| self.is_unfenced(node)) {
             for (id, _) in self.partitions().filter(|(_, state)| !state.leader.is_some()) {
@@ -269,7 +275,8 @@ impl World {
         }
     }
 
-    /// The health check must fail until an operator puts the only copy of some records back.
+    /// Damages the only copy of some records. The health check must fail until an operator restores the
+    /// chunk.
     fn lose_chunk_for_a_while(&mut self) {
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, _)| {

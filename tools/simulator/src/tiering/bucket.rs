@@ -1,4 +1,5 @@
-//! An object store that delays, refuses, flips bits, and completes a write long after it has reported a failure.
+//! An object store that delays and rejects requests, flips bits, and completes writes long after it has
+//! reported their failure.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,18 +12,18 @@ use super::points::Checked;
 use crate::random::Random;
 use crate::shard::Timers;
 
-/// Outlives its clusters.
+/// A shared handle to the bucket, which outlives its clusters.
 pub type SimBucket = Rc<RefCell<Objects>>;
 
-/// What the bucket holds, and what the checks know about that.
+/// The bucket's objects, and the state of the checks on them.
 #[derive(Default)]
 pub struct Objects {
     pub(super) stored: BTreeMap<String, Bytes>,
-    /// Writes that take effect at some time, in µs.
+    /// Delayed writes, with the time in µs at which each takes effect.
     late: Vec<(u64, String, Bytes)>,
-    /// No request fails any more.
+    /// Disables random failures.
     pub is_reliable: bool,
-    /// All do until then, in µs.
+    /// All requests fail until this time.
     pub outage_until_us: u64,
     /// The names of points that have yet to be checked.
     pub(super) unchecked: Vec<String>,
@@ -52,7 +53,7 @@ impl Objects {
         }
     }
 
-    /// Loses an object, truncates it, or flips a bit. Returns which.
+    /// Removes an object, truncates it, or flips a bit. Returns a description for the trace.
     pub(super) fn damage(&mut self, name: &str, random: &mut Random) -> &'static str {
         let Some(mut bytes) = self.stored.get(name).map(|bytes| bytes.to_vec()) else {
             return "gone already";
@@ -150,13 +151,12 @@ pub(super) fn file_of(name: &str) -> &str {
 #[derive(Clone)]
 pub struct BucketClient {
     bucket: SimBucket,
-    /// The checks have none: their requests succeed at once.
+    /// `None` for the checks, whose requests succeed immediately.
     timers: Option<Rc<Timers>>,
     random: Rc<RefCell<Random>>,
 }
 
 impl BucketClient {
-    /// See the fields.
     pub fn new(bucket: &SimBucket, timers: Option<Rc<Timers>>, seed: u64) -> Self {
         BucketClient { bucket: Rc::clone(bucket), timers, random: Rc::new(Random::new(seed).into()) }
     }
@@ -274,7 +274,7 @@ impl Bucket for BucketClient {
         })
     }
 
-    /// Enough to make a missing decryption fail.
+    /// A fake cipher, which suffices to detect a missing decryption.
     fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes> {
         Some([b"!", plaintext].concat().into())
     }

@@ -28,7 +28,7 @@ impl Manifests {
             .collect()
     }
 
-    /// A manifest never goes back to an earlier writer, or to earlier offsets.
+    /// Records the manifests of a committed batch, and checks that their writer and offsets never decrease.
     pub fn committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
@@ -51,7 +51,8 @@ impl Manifests {
 }
 
 impl Oracle {
-    /// A replica has restarted at `start`. It knows where the idempotent producers stopped that have written nothing since.
+    /// Checks a replica that has restarted at `start`. It must have the state of the idle idempotent
+    /// producers whose last batch is below that offset.
     pub(crate) fn seeded(&mut self, log: &PartitionLog<impl Disk>, start: Offset) {
         // A leader that has lost its checkpoints knows only the producers of its local records.
         let is_exact = self.is_tiered(log.id()) && !self.counts.contains_key("damaged data directories");

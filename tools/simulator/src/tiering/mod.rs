@@ -1,5 +1,6 @@
-//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks manifests and seeds,
-//! `restore` ends a run with a new cluster, and `accidents` has the faults that destroy objects and catalogs or copy a cluster.
+//! Tiered storage: `bucket` is the object store, `points` checks every restore point in it, `catalog` checks
+//! manifests and seeds, `restore` ends a run with a new cluster, and `accidents` has the faults that destroy
+//! objects and catalogs or copy a cluster.
 
 mod accidents;
 mod bucket;
@@ -14,10 +15,10 @@ pub use restore::Predecessor;
 
 use super::random::Random;
 
-/// The names of clones begin with this. Clients do not see them.
+/// The name prefix of cloned topics, which clients do not see.
 pub const CLONES: &str = "clone-";
 
-/// What a run with tiered topics does.
+/// The parameters of a run with tiered topics.
 #[derive(Debug, Clone, Copy)]
 pub struct Variant {
     /// Whether `t0` is compacted.
@@ -31,7 +32,7 @@ pub struct Variant {
 }
 
 impl Variant {
-    /// For the first cluster.
+    /// Generates the parameters of the first cluster.
     pub fn draw(random: &mut Random) -> Self {
         let kind = random.below(5);
         Variant { compacts: kind < 2, has_queue: kind == 2, clones: random.one_in(2), restores_to_ms: None }

@@ -1,4 +1,5 @@
-//! Reads each restore point when it appears: its objects exist, its logs are prefixes of what was committed, and it is consistent.
+//! Checks each new restore point: its objects exist, its logs are prefixes of the committed logs, and it is
+//! consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -24,17 +25,17 @@ use crate::world::World;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// What a point was found to have.
+/// The objects and offset ranges of a verified restore point.
 #[derive(Default, Clone)]
 pub(super) struct Checked {
     pub objects: BTreeSet<String>,
-    /// Those of its generations.
+    /// The chunk directories of the point's generations.
     directories: BTreeSet<String>,
     pub logs: BTreeMap<TopicIdPartition, Range<Offset>>,
 }
 
 impl World {
-    /// After every event.
+    /// Completes the delayed writes that are due, and checks new restore points. Runs after every event.
     pub(crate) fn check_bucket(&mut self) {
         let Some(bucket) = self.bucket.clone() else { return };
         let Some(backup) = self.oracle.truth.backup().cloned() else { return };
@@ -50,7 +51,7 @@ impl World {
                 .count(if id.is_complete { "complete restore points" } else { "partial restore points" }, 1);
             match check(&self.oracle, Archive { bucket: &client, id: backup.id }, id)
                 .now_or_never()
-                .expect("nothing waits")
+                .expect("the requests of checks complete immediately")
             {
                 Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
                 Err(error) => self.oracle.fail_bucket(format!("{id:?}: {error}")),
@@ -61,7 +62,7 @@ impl World {
         }
     }
 
-    /// At rest, the newest point has all records, and its objects are intact.
+    /// Returns a description unless the newest point has all records in intact objects, as it must at rest.
     pub(super) fn incomplete_point(&self) -> Option<String> {
         let (bucket, truth) = (self.bucket.as_ref()?.borrow(), &self.oracle.truth);
         let newest = bucket.checked.last_key_value().filter(|(id, _)| {
@@ -82,15 +83,17 @@ impl World {
         bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
     }
 
-    /// Besides, the health check passes, and other chunks are gone unless their quarantine cannot end.
+    /// Like `incomplete_point`, but also requires that the health check passes, and that unreferenced chunks
+    /// are deleted unless their quarantine cannot end.
     pub(crate) fn unsettled_bucket(&self) -> Option<String> {
         let bucket = self.bucket.as_ref()?.borrow();
         if let Some(text) = self.incomplete_point().or_else(|| self.tiering_problem()) {
             return Some(text);
         }
         let (id, newest) = bucket.checked.last_key_value()?;
-        // A controller whose clock was ahead keeps the points of a predecessor for days. What a snapshot has uploaded before it
-        // noticed the lease may have a later writer or later offsets than the partition, and then stays.
+        // A controller whose clock was ahead keeps a predecessor's points for days. Chunks that a snapshot
+        // uploaded before it noticed the lease are kept if their writer or offsets are later than the
+        // partition's.
         if bucket.points().has_predecessor(id.owner)
             || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
         {
@@ -112,7 +115,8 @@ impl World {
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
-        // A predecessor's later records stay. So does what has a date that some node has yet to prove, after a jump of a clock.
+        // A predecessor's later records are kept. After a clock jump, so are chunks whose marker is ahead of
+        // some node's proven time.
         let proven_ms = self.nodes.iter().map(|node| node.shard.shard().now.get().proven.0).min()?;
         markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
         let is_kept = |name: &String| {
@@ -215,7 +219,7 @@ fn compare(
     mut found: Vec<StoredBatch>,
     is_compacted: bool,
 ) -> Outcome<()> {
-    let history = oracle.history(id).ok_or("it was never led")?;
+    let history = oracle.history(id).ok_or("it never had a leader")?;
     if offsets.start > history.deleted_below
         || offsets.end > history.end() && history.deleted_below < offsets.end
     {
@@ -254,7 +258,7 @@ fn compare(
     }
 }
 
-/// A restore commits all batches of a transaction, or none.
+/// Checks that a restore commits all batches of a transaction, or none.
 fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outcome<()> {
     let mut fates = BTreeMap::new();
     let offsets_topic = oracle.truth.topic(OFFSETS_TOPIC).map(|topic| topic.id);
@@ -286,7 +290,7 @@ fn check_transactions(oracle: &Oracle, point: &Point, checked: &Checked) -> Outc
     Ok(())
 }
 
-/// It has every record that was committed before one of its offsets was.
+/// Checks that the point has every record that was committed before any of its offset commits.
 fn check_order(oracle: &Oracle, checked: &Checked) -> Outcome<()> {
     let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
     for (id, saved) in &checked.logs {

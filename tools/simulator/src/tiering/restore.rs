@@ -1,4 +1,5 @@
-//! Restores a new cluster from the bucket, under faults. Its oracle knows the old logs up to their cuts, so all the usual checks apply.
+//! Restores a new cluster from the bucket, under faults. Its oracle inherits the old logs up to the restore
+//! point, so all the usual checks apply.
 
 use storage::{LeaderEpoch, Offset};
 
@@ -9,20 +10,20 @@ use crate::oracle::Oracle;
 use crate::shard::Content;
 use crate::world::World;
 
-/// The cluster that was restored from.
+/// The cluster whose backup is restored.
 pub struct Predecessor {
     world: World,
-    /// It was only thought to be lost, and goes on for so many events.
+    /// The number of events for which the old cluster keeps running, if it was only presumed lost.
     events_left: u64,
 }
 
 impl World {
-    /// Whether there is something to restore.
+    /// Whether the bucket has a complete restore point.
     pub(crate) fn has_restore_point(&self) -> bool {
         self.bucket.as_ref().is_some_and(|bucket| bucket.borrow().points().at(i64::MAX, false).is_some())
     }
 
-    /// Becomes an empty cluster with the same bucket.
+    /// Replaces this world with an empty cluster that uses the same bucket.
     pub(crate) fn lose_cluster(&mut self) {
         let (Some(bucket), Some(variant)) = (self.bucket.clone(), self.oracle.tiering) else { return };
         // The points from before a damaged chunk was replaced still need it.
@@ -61,7 +62,7 @@ impl World {
             && self.oracle.truth.backup().is_none_or(|backup| backup.restoring.is_some())
     }
 
-    /// After every event.
+    /// Advances the predecessor and tracks the progress of the restore. Runs after every event.
     pub(crate) fn follow_restore(&mut self) {
         let (Some(old), Some(bucket)) = (&mut self.predecessor, &self.bucket) else { return };
         while old.events_left > 0 && old.world.now_us < self.now_us {

@@ -1,4 +1,4 @@
-//! The tree after each committed transaction, and whether what sessions are told goes together with that.
+//! Records the tree after each committed transaction, and checks the responses to sessions against it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use protocol::zookeeper::{ErrorCode, Op, OpResult, Reply, Request, Stat};
 use super::model::{Model, without_times};
 use crate::shard::{Content, StoredBatch};
 
-/// The data that a session writes with its request of this number.
+/// The data that a session writes, which identifies the session and the request.
 pub fn stamp(session: i64, number: i32) -> Vec<u8> {
     [&session.to_be_bytes()[..], &number.to_be_bytes()].concat()
 }
@@ -17,29 +17,29 @@ fn read_stamp(data: &[u8]) -> Option<(i64, i32)> {
     Some((i64::from_be_bytes(*session), i32::from_be_bytes(number.try_into().ok()?)))
 }
 
-/// A request, and what its session was told.
+/// A request and its response.
 #[derive(Debug)]
 pub struct Answer<'a> {
     pub session: i64,
     pub request: Request<'a>,
-    /// What was committed when it was sent.
+    /// The last committed zxid when the request was sent.
     pub committed_then: i64,
     pub zxid: i64,
     pub reply: Result<Reply<'a>, ErrorCode>,
 }
 
-/// See the module. Errors say what does not hold.
+/// The committed states of the tree. The errors of its methods describe violations.
 #[derive(Debug)]
 pub struct ZnodeHistory {
-    /// By the zxid that has led to each.
+    /// The tree after each zxid.
     states: BTreeMap<i64, Model>,
-    /// The greatest zxid that anybody may hear of.
+    /// The highest zxid that may be exposed to clients.
     committed: i64,
-    /// Of each session, the number of its last request that has written.
+    /// The xid of each session's last applied write.
     written: BTreeMap<i64, i32>,
-    /// Until when each session lasts at least. µs.
+    /// The earliest time at which each session may expire.
     promised_us: BTreeMap<i64, u64>,
-    /// Nodes whose sessions have found that they hold the lock, and at which zxid.
+    /// The lock znodes whose sessions have acquired the lock, with the zxid of the acquisition.
     holders: BTreeMap<String, i64>,
 }
 
@@ -69,10 +69,10 @@ impl ZnodeHistory {
         let state = self.states.range(..=zxid).next_back().filter(|_| zxid <= self.committed);
         state
             .map(|(_, state)| state)
-            .ok_or_else(|| format!("zxid {zxid} is told, {} is committed", self.committed))
+            .ok_or_else(|| format!("zxid {zxid} is exposed, but only {} is committed", self.committed))
     }
 
-    /// A node at a zxid that a client has heard of.
+    /// The stat of a znode as of a zxid that a client has received.
     pub fn stat(&self, path: &str, zxid: i64) -> Result<Option<Stat>, String> {
         Ok(self.at(zxid)?.stat(path).ok())
     }
@@ -82,7 +82,7 @@ impl ZnodeHistory {
         self.latest().sessions.contains(&session)
     }
 
-    /// Another transaction is committed.
+    /// Checks and records the next committed transaction.
     pub fn committed(&mut self, batch: &StoredBatch, now_us: u64) -> Result<(), String> {
         let zxid = batch.span.base_offset.0 + 1;
         let mut state = self.latest().clone();
@@ -99,7 +99,7 @@ impl ZnodeHistory {
             if let Some((session, number)) = read_stamp(&node.data).filter(|_| node.modified == zxid)
                 && (self.written.insert(session, number) > Some(number) || !state.sessions.contains(&session))
             {
-                return Err(format!("request {number} of session {session} is carried out too late"));
+                return Err(format!("request {number} of session {session} is applied too late"));
             }
         }
         self.committed = batch.span.end_offset.0;
@@ -107,12 +107,14 @@ impl ZnodeHistory {
         Ok(())
     }
 
-    /// A session lasts until then at least, because the leader has heard it; 0 if its client ends it.
+    /// Sets the earliest expiry of a session after the leader has responded to it, or 0 if the client closes
+    /// it.
     pub fn promise(&mut self, session: i64, until_us: u64) {
         self.promised_us.insert(session, until_us);
     }
 
-    /// An answer is what the model says at its zxid. A write has changed what the model changes; it, and `sync`, saw everything that was committed before.
+    /// Checks that a response matches the model at its zxid, and that a write had the model's effect. Writes
+    /// and `sync` must also see everything that was committed before they were sent.
     pub fn answered(&self, answer: &Answer<'_>) -> Result<(), String> {
         let is_write = matches!(answer.request, Request::Op(_) | Request::Multi(_) | Request::Close);
         let has_changed = match &answer.reply {
@@ -138,19 +140,20 @@ impl ZnodeHistory {
         Ok(())
     }
 
-    /// A session has found at `zxid` that it holds the lock with this node. It does so until the node is gone.
+    /// Checks mutual exclusion when a session acquires the lock at `zxid`. It holds the lock until `node` is
+    /// deleted.
     pub fn holds_lock(&mut self, node: &str, zxid: i64) -> Result<(), String> {
         for (other, since) in self.holders.iter().filter(|(other, _)| *other != node) {
             let nodes = &self.at(zxid.max(*since))?.nodes;
             if nodes.contains_key(other) && nodes.contains_key(node) {
-                return Err(format!("{node} and {other} hold the lock at once"));
+                return Err(format!("{node} and {other} hold the lock concurrently"));
             }
         }
         self.holders.entry(node.to_owned()).or_insert(zxid);
         Ok(())
     }
 
-    /// Whether what a replica has of the committed log, compacted or not, gives the tree.
+    /// Whether a replica's committed log, compacted or not, replays to the latest tree.
     pub fn is_replayed_from(&self, content: &Content) -> bool {
         let mut model = Model::default();
         let batches = content.from(content.start()).iter();
@@ -162,7 +165,7 @@ impl ZnodeHistory {
 }
 
 impl Answer<'_> {
-    /// What a `multi` writes; nobody else writes the same.
+    /// The data that a `multi` writes, which is unique to the request.
     fn request_data(&self) -> Option<&[u8]> {
         let Request::Multi(ops) = &self.request else { return None };
         ops.iter().find_map(|op| match op {

@@ -1,4 +1,5 @@
-//! What must hold of the tree of znodes: [`history`] knows every committed state, [`model`] says what each of them answers.
+//! The invariants of the znode tree. [`history`] records every committed state, and [`model`] computes the
+//! expected responses.
 
 mod history;
 mod model;

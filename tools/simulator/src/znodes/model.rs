@@ -1,4 +1,5 @@
-//! A tree of znodes that is small enough to be read: what records make of it, and what it answers. It shares no decision with `coord::znode`.
+//! A small reference model of the znode tree, which replays records and executes requests. It shares no logic
+//! with `coord::znode`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,20 +11,19 @@ use protocol::zookeeper::{CreateMode, ErrorCode, Op, OpResult, Reply, Request, S
 
 use crate::shard::StoredBatch;
 
-/// A node, without its times and its access control list.
+/// A znode without its timestamps and ACL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Node {
     pub data: Vec<u8>,
     pub created: i64,
     pub modified: i64,
-    /// The session that it ends with, or 0.
+    /// The owning session of an ephemeral znode, or 0.
     pub owner: i64,
     version: i32,
     children_changed: i64,
     creations: i32,
 }
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Model {
     pub nodes: BTreeMap<String, Node>,
@@ -37,7 +37,7 @@ impl Default for Model {
 }
 
 impl Model {
-    /// Takes a batch of `__znodes`.
+    /// Applies a batch of `__znodes`.
     pub fn replay(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
@@ -64,7 +64,7 @@ impl Model {
         }
     }
 
-    /// Carries out a request of a session as the transaction `zxid`.
+    /// Executes a session's request as the transaction `zxid`.
     pub fn answer(
         &mut self,
         request: &Request<'_>,
@@ -99,7 +99,7 @@ impl Model {
         })
     }
 
-    /// All of the operations, or none.
+    /// Applies the operations atomically.
     fn apply_all(&mut self, ops: &[Op<'_>], session: i64, zxid: i64) -> Vec<OpResult<'static>> {
         let (mut draft, mut results) = (self.clone(), Vec::new());
         for op in ops {
@@ -118,10 +118,10 @@ impl Model {
     }
 
     fn apply(&mut self, op: &Op<'_>, session: i64, zxid: i64) -> Result<OpResult<'static>, ErrorCode> {
-        let (parent, _) = path::split(op.path()).expect("nobody changes the root");
+        let (parent, _) = path::split(op.path()).expect("no client changes the root");
         match *op {
             Op::Create { path, data, flags, .. } => {
-                let mode = CreateMode::from_flags(flags).expect("clients know the flags");
+                let mode = CreateMode::from_flags(flags).expect("clients send valid flags");
                 let number = self.node(parent)?.creations;
                 let path = if mode.is_sequential() { format!("{path}{number:010}") } else { path.to_owned() };
                 if self.nodes.contains_key(&path) {
@@ -147,7 +147,7 @@ impl Model {
                 self.node_at(parent, -1)?.children_changed = zxid;
                 Ok(OpResult::Delete)
             }
-            _ => unreachable!("no client asks for {op:?}"),
+            _ => unreachable!("no client sends {op:?}"),
         }
     }
 
@@ -155,7 +155,7 @@ impl Model {
         self.nodes.get(path).ok_or(ErrorCode::NO_NODE)
     }
 
-    /// A node that has this version; -1 is any.
+    /// Returns a znode if it has the expected version. -1 matches any version.
     fn node_at(&mut self, path: &str, version: i32) -> Result<&mut Node, ErrorCode> {
         let node = self.nodes.get_mut(path).ok_or(ErrorCode::NO_NODE)?;
         if version == -1 || version == node.version { Ok(node) } else { Err(ErrorCode::BAD_VERSION) }
@@ -166,7 +166,7 @@ impl Model {
         all.filter(move |(parent, _)| *parent == of).map(|(_, name)| name)
     }
 
-    /// What a client is told of a node, without times.
+    /// The stat of a znode, without timestamps.
     pub fn stat(&self, path: &str) -> Result<Stat, ErrorCode> {
         let (node, children) = (self.node(path)?, self.children(path).count() as i32);
         Ok(Stat {
@@ -183,7 +183,7 @@ impl Model {
     }
 }
 
-/// An answer as the model would give it.
+/// Clears the timestamps of a reply, for comparison with the model.
 pub fn without_times(mut reply: Reply<'_>) -> Reply<'_> {
     let clear = |stat: &mut Stat| (stat.ctime, stat.mtime) = (0, 0);
     match &mut reply {

@@ -1,4 +1,5 @@
-//! Random schedules of slow members, lost responses, failed appends, topic changes and reloads of a compacted log.
+//! Random schedules of slow members, lost responses, failed appends, topic changes and reloads of a compacted
+//! log.
 
 use storage::planted::{Planted, PlantedBug};
 
@@ -49,7 +50,7 @@ impl World {
         }
     }
 
-    /// A member whose session expires notices in time.
+    /// Advances time. A member whose session expires abandons its tasks immediately.
     fn pass(&mut self, ms: i64) {
         self.harness.pass(ms);
         for index in 0..THREADS.len() {
@@ -89,7 +90,7 @@ impl World {
             (0, Tasks::default(), None);
     }
 
-    /// Leaves or crashes. The static member returns in any process.
+    /// Restarts a member after a leave or a crash. The static member may rejoin from any process.
     fn restart(&mut self, index: usize, number: usize) {
         self.abandon(index);
         let is_static = self.threads[index].instance.is_some();

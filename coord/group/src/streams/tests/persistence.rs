@@ -1,4 +1,4 @@
-//! Offsets, changes of topology and group type, and what a compacted log restores of them.
+//! Tests of offsets and of topology and group type changes, including their recovery from a compacted log.
 
 use super::*;
 use crate::harness::Join;

@@ -1,4 +1,5 @@
-//! The watches of one session: each change is told before any answer shows it, also over a new connection, and nothing else is told.
+//! Checks the watches of one session. Each change must be reported before any response reflects it, also
+//! across reconnects, and there must be no spurious events.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +14,18 @@ enum Watched {
 }
 
 impl Watched {
-    /// The last change up to a zxid; `None` if there is no such node then.
+    /// The zxid of the last change as of `zxid`, or `None` if the znode does not exist then.
     fn last_change(self, path: &str, zxid: i64, history: &ZnodeHistory) -> Result<Option<i64>, String> {
         Ok(history.stat(path, zxid)?.map(|stat| if self == Watched::Data { stat.mzxid } else { stat.pzxid }))
     }
 }
 
-/// What is watched, with the last change that the session knows of.
+/// The active watches, each with the zxid of the last change that the session has seen.
 #[derive(Debug, Default)]
 pub(super) struct Watches(BTreeMap<(String, Watched), Option<i64>>);
 
 impl Watches {
-    /// What tells a new connection of them.
+    /// The SetWatches request that restores the watches on a new connection.
     pub(super) fn request(&self, relative_zxid: i64) -> Request<'_> {
         let mut paths = <[Vec<&str>; 5]>::default();
         let [data, exist, children, ..] = &mut paths;

@@ -1,4 +1,4 @@
-//! What a session asks: it takes turns with others at a lock, and reads and changes a few nodes that all share.
+//! The requests of a session: it competes for a lock, and reads and changes a few shared znodes.
 
 use bytes::Bytes;
 use protocol::zookeeper::{Acl, ErrorCode, Event, Op, OpCode, Reply, Request, xid};
@@ -8,26 +8,26 @@ use crate::client::ClientEnv;
 use crate::random::Random;
 use crate::znodes::{Answer, stamp};
 
-/// Whose child has the lowest number holds the lock.
+/// The owner of the child with the lowest sequence number holds the lock.
 const LOCK: &str = "/lock";
 const SHARED: [&str; 4] = ["/a", "/b", "/c", "/d"];
 const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
-/// What is to be done next about the lock.
+/// The next step of the lock recipe.
 #[derive(Debug, Default)]
 pub(super) enum Work {
-    /// To look who is in the queue.
+    /// List the lock's queue.
     #[default]
     Look,
     CreateQueue,
     Enqueue,
-    /// A request is on its way.
+    /// A request is in flight.
     AwaitAnswer,
-    /// Others come first: only an event lets it go on.
+    /// Other sessions are ahead in the queue, so wait for a watch event.
     AwaitEvent,
-    /// It holds the lock with this node.
+    /// Release the lock by deleting this znode.
     Unlock(String),
 }
 
@@ -58,7 +58,7 @@ fn any_request<'a>(data: &'a [u8], random: &mut Random) -> Request<'a> {
 }
 
 impl Work {
-    /// The frame of the session's request of this number.
+    /// Encodes the session's next request.
     pub(super) fn next(&mut self, session: i64, number: i32, env: &mut ClientEnv<'_>) -> Bytes {
         let (data, own) = (stamp(session, number), format!("{LOCK}/{session}-"));
         if !env.is_ending && !env.random.one_in(3) {
@@ -76,7 +76,7 @@ impl Work {
         frame
     }
 
-    /// Nobody knows what has become of a request that was on its way.
+    /// Restarts the recipe if a request was in flight, because its outcome is unknown.
     pub(super) fn connection_lost(&mut self) {
         if let Work::AwaitAnswer = self {
             *self = Work::Look;
@@ -89,7 +89,7 @@ impl Work {
         }
     }
 
-    /// Whether the lock was given back.
+    /// Advances the recipe. Returns whether the lock was released.
     pub(super) fn answered(&mut self, answer: &Answer<'_>, env: &mut ClientEnv<'_>) -> Result<bool, String> {
         match (&answer.request, &answer.reply) {
             (Request::GetChildren { .. }, Ok(Reply::Children(names, _))) => {

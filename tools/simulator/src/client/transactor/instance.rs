@@ -1,4 +1,5 @@
-//! One process of a transactor. It does one thing after the other; the batches of a transaction go at the same time.
+//! One instance of a transactor. Its steps are sequential, except that the batches of a transaction are sent
+//! concurrently.
 
 use std::collections::BTreeSet;
 
@@ -18,35 +19,35 @@ use crate::message::{
 };
 use crate::transactions::{GROUPS, TransactionId, Work};
 
-/// Batches of input that one transaction is made of, at most.
+/// The maximum number of input batches per transaction.
 const INPUTS_MAX: u64 = 4;
-/// After so many failures of one thing the transaction is aborted.
+/// The transaction is aborted after more consecutive failures than this.
 const PATIENCE: u32 = 25;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Instance {
     character: Character,
     number: u32,
     base: Base<Task>,
-    /// What has to be done now, in any order.
+    /// The current steps, which may run in any order.
     tasks: BTreeSet<Task>,
     producer: Option<Producer>,
-    /// How far the input is worked off, if that is known.
+    /// The next input offset to process, if known.
     position: Option<i64>,
     sequences: Sequences,
     transactions: u32,
     plan: Option<Plan>,
-    /// What the oracle knew when the position was asked for, and the leader epoch of the coordinator then.
+    /// The length of the oracle's position history and the coordinator's epoch when the position was
+    /// requested.
     asked: (usize, LeaderEpoch),
-    /// What has failed since something was done last.
+    /// The number of failures since the last completed step.
     failures: u32,
     rests_until_us: u64,
     is_over: bool,
 }
 
 impl Instance {
-    /// A process whose requests have numbers above `first`.
+    /// Creates an instance whose correlation ids start above `base_correlation_id`.
     pub fn new(character: Character, number: u32, first: u64) -> Self {
         Instance {
             character,
@@ -69,12 +70,12 @@ impl Instance {
         self.number
     }
 
-    /// Whether it has been fenced, or cannot go on for another reason.
+    /// Whether the instance was fenced or got another fatal error.
     pub fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Whether it is in no transaction, and knows how far the input is worked off.
+    /// Whether the instance is outside a transaction and has its input position.
     fn is_at_rest(&self) -> bool {
         self.tasks.contains(&Task::Read)
     }
@@ -93,7 +94,7 @@ impl Instance {
         self.act(env);
     }
 
-    /// Asks for what has to be done and is not under way.
+    /// Sends a request for each current step that has none in flight.
     fn act(&mut self, env: &mut ClientEnv<'_>) {
         if self.is_over || env.now_us < self.rests_until_us || env.is_ending && self.is_at_rest() {
             return;
@@ -113,13 +114,14 @@ impl Instance {
         self.note(env, || format!("asks {to} for {task:?}"));
         self.base.ask(to, task, request, env);
         if self.may_be_late(task) && env.random.one_in(60) {
-            let (to, number, request) = env.requests.pop().expect("it was just asked");
+            let (to, number, request) = env.requests.pop().expect("the request was just queued");
             let delay_us = env.random.between(300_000, 2_500_000);
             env.late_requests.push((delay_us, to, number, request));
         }
     }
 
-    /// Whether a request may come after what was asked later. Older clients do not survive that, with any broker: a late EndTxn ends their next transaction.
+    /// Whether the request may be overtaken by later ones. The older transaction protocol does not tolerate
+    /// that with any broker: a late EndTxn ends the next transaction.
     fn may_be_late(&self, task: Task) -> bool {
         let harms_older = matches!(task, Task::CommitOffset | Task::SetBack | Task::End(_));
         self.character.has_epoch_per_transaction() || !harms_older
@@ -194,7 +196,7 @@ impl Instance {
         }
     }
 
-    /// A request to the coordinator of its transactional id.
+    /// Addresses a request to the transaction coordinator.
     fn coordinate(&self, request: transaction::Request) -> Option<(BrokerId, Request)> {
         let transactional_id = self.character.transactional_id();
         let partitions = self.base.metadata.partitions.iter();
@@ -209,7 +211,7 @@ impl Instance {
         leader.is_some().then_some((leader, Request::Transaction(request)))
     }
 
-    /// Where the group says how far the input is worked off.
+    /// The group coordinator and the key of the committed input offset.
     fn offset(&self) -> Option<(Home, OffsetOf)> {
         let home = Home::find(&self.base.metadata, self.character.number as usize % 2)?;
         let input = self.input()?;
@@ -217,21 +219,22 @@ impl Instance {
         Some((home, OffsetOf { home: home.id, group, topic: input.topic, partition: input.id.partition.0 }))
     }
 
-    /// The partition that all transactors read; they write to the others. (Who reads what others write in transactions waits for them.)
+    /// The partition that all transactors read. They write only to the others, because open transactions
+    /// would block their reads.
     fn input(&self) -> Option<PartitionMetadata> {
         self.base.metadata.data_partitions().last().cloned()
     }
 
     pub fn response(&mut self, number: u64, response: &Response, env: &mut ClientEnv<'_>) {
         let Some(task) = self.base.answered(number, response) else { return self.act(env) };
-        // What belongs to a transaction that is given up is of no interest any more.
+        // Responses for an abandoned transaction are ignored.
         if self.tasks.contains(&task) {
             self.heard(task, response, env);
             self.act(env);
         }
     }
 
-    /// For people who follow what it does.
+    /// Adds a line to the trace.
     fn note(&self, env: &mut ClientEnv<'_>, text: impl FnOnce() -> String) {
         env.trace.note(|| format!("copier {}, process {}: {}", self.character.number, self.number, text()));
     }
@@ -289,7 +292,7 @@ impl Instance {
         }
     }
 
-    /// Something is done; when nothing is left the transaction goes on.
+    /// Completes a step. If no other remains, advances the transaction to its next phase.
     fn done<const N: usize>(&mut self, task: Task, next: [Task; N]) {
         self.failures = 0;
         if let Some(plan) = &mut self.plan {
@@ -306,7 +309,7 @@ impl Instance {
         };
     }
 
-    /// The input is there: a transaction begins.
+    /// Begins a transaction for the input offsets `from..to`.
     fn plan(&mut self, from: i64, to: i64, env: &mut ClientEnv<'_>) {
         let (Some(producer), Some(input)) = (self.producer, self.input()) else { return };
         self.transactions += 1;
@@ -326,7 +329,7 @@ impl Instance {
         self.plan = Some(plan);
         self.failures = 0;
         if env.random.one_in(60) {
-            // Longer than its time-out, maybe.
+            // Stall, possibly for longer than the transaction timeout.
             self.rests_until_us = env.now_us + env.random.between(500_000, 5_000_000);
         }
     }
@@ -347,7 +350,7 @@ impl Instance {
     fn ended(&mut self, is_commit: bool, producer: Producer, env: &mut ClientEnv<'_>) {
         let Some(plan) = self.plan.take() else { return };
         env.oracle.transaction_ended(plan.work.transaction, is_commit);
-        // What is still answered belongs to this transaction, not to the next one.
+        // Late responses must not be attributed to the next transaction.
         self.base.asked.clear();
         self.failures = 0;
         self.tasks = [Task::FindPosition].into();
@@ -359,12 +362,11 @@ impl Instance {
             self.producer = Some(producer);
             self.sequences.clear();
         } else if !plan.is_settled() {
-            // Nobody knows which sequence numbers are taken.
+            // The next sequence numbers are unknown, so bump the epoch.
             self.tasks = [Task::Begin(self.producer)].into();
         }
     }
 
-    /// Somebody says no.
     fn refused(&mut self, code: ErrorCode, env: &mut ClientEnv<'_>) {
         match code {
             ErrorCode::PRODUCER_FENCED
@@ -379,7 +381,7 @@ impl Instance {
         }
     }
 
-    /// Something has to be tried again; not for ever while a transaction can be given up.
+    /// Backs off before a retry. After too many failures, aborts the transaction unless it is already ending.
     fn failed(&mut self, env: &mut ClientEnv<'_>) {
         self.failures += 1;
         self.base.wants_metadata = true;

@@ -1,4 +1,4 @@
-//! One transaction: what is written, and what has become of it.
+//! The planned writes of one transaction, and their progress.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::client::ClientEnv;
 use crate::message::PartitionMetadata;
 use crate::transactions::Work;
 
-/// Batches of a transaction, at most.
+/// The maximum number of batches per transaction.
 const WRITES_MAX: u64 = 4;
 
 /// A batch that belongs to a transaction.
@@ -21,27 +21,26 @@ pub struct Write {
     pub partition: TopicIdPartition,
     pub base_sequence: i32,
     pub bytes: Bytes,
-    /// When it was sent first. µs.
+    /// When the batch was first sent.
     pub invoked_us: Option<u64>,
     pub is_written: bool,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Plan {
     pub work: Work,
     pub writes: Vec<Write>,
     /// The partitions of the writes.
     pub partitions: Partitions,
-    /// Whether the group was told to begin with the same input once more.
+    /// Whether the group's offset was rewound to the start of this transaction's input.
     pub is_set_back: bool,
 }
 
-/// The next sequence number of each partition that has any.
+/// The next sequence number of each partition that was written to.
 pub type Sequences = BTreeMap<TopicIdPartition, i32>;
 
 impl Plan {
-    /// A transaction that writes to some of these partitions.
+    /// Plans random writes to some of `outputs`.
     pub fn draw(
         work: Work,
         producer: Producer,
@@ -83,7 +82,8 @@ impl Plan {
         plan
     }
 
-    /// Whether a batch may be sent: a leader that does not know the producer may take whatever it sees first, unless each transaction has an epoch of its own.
+    /// Whether a batch may be sent. Without an epoch per transaction, a leader may accept any sequence number
+    /// from an unknown producer, so the partition's earlier batches must be acknowledged first.
     pub fn may_send(&self, at: usize, has_own_epoch: bool) -> bool {
         let before = self.writes[..at].iter();
         has_own_epoch
@@ -92,7 +92,7 @@ impl Plan {
                 .all(|write| write.is_written)
     }
 
-    /// Whether everything that was sent has arrived, as far as anybody knows.
+    /// Whether all batches were acknowledged.
     pub fn is_settled(&self) -> bool {
         self.writes.iter().all(|write| write.is_written)
     }
