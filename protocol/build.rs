@@ -27,7 +27,7 @@ fn main() {
 
     let mut paths: Vec<_> = fs::read_dir("schema")
         .expect("schema/ is part of the crate")
-        .map(|entry| entry.expect("readable folder").path())
+        .map(|entry| entry.expect("readable directory").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
     paths.sort();

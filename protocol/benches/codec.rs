@@ -1,4 +1,5 @@
-//! Decoding and encoding of the messages that carry the load, Produce and Fetch, and of Metadata, with few and with many partitions.
+//! Benchmarks of encoding and decoding Produce, Fetch and Metadata messages, with few and with many
+//! partitions.
 
 use bytes::Bytes;
 use divan::Bencher;
@@ -71,7 +72,7 @@ fn metadata_request(topics: i32) -> MetadataRequest<'static> {
     MetadataRequest { topics: Some(topics.collect()), ..Default::default() }
 }
 
-/// One broker that leads everything; topics of ten partitions.
+/// A response with one broker that leads all partitions, in topics of up to ten partitions.
 fn metadata_response(partitions: i32) -> MetadataResponse<'static> {
     let broker =
         MetadataResponseBroker { node_id: 1, host: "localhost".into(), port: 9092, ..Default::default() };

@@ -1,4 +1,5 @@
-//! What a batch costs: validation next to its yardstick (the CRC alone, in the same run), building, iterating, codecs.
+//! Benchmarks of record batches: validation (with the CRC alone as a baseline), building, iteration and
+//! compression.
 //!
 //! `cargo bench -p protocol --bench records`
 
@@ -15,7 +16,7 @@ use protocol::{
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// A batch's size and that of its records in bytes, and its codec.
+/// The batch size in bytes, the record size in bytes, and the codec.
 #[derive(Clone, Copy)]
 struct Shape(usize, usize, Compression);
 

@@ -1,4 +1,4 @@
-//! Writes `messages.rs` (modules, structs, defaults, trait implementations) and `api_key.rs`.
+//! Generates `messages.rs` (modules, structs, defaults, trait implementations) and `api_key.rs`.
 
 use crate::{
     emit_decode, emit_encode,
@@ -33,7 +33,8 @@ pub fn messages(modules: &[Module]) -> String {
                 emit_decode::decode(&mut out, message, s);
                 emit_encode::encode(&mut out, message, s);
                 writeln!(out, "}}").unwrap();
-                // A message may be empty, an element of an array must not: that bounds what a frame can allocate.
+                // A message may be empty on the wire, but an array element must not be. This bounds the
+                // memory that decoding a frame can allocate.
                 if s.name != message.name {
                     let elided = if message.borrows(s) { "<'static>" } else { "" };
                     writeln!(
@@ -57,7 +58,7 @@ pub fn messages(modules: &[Module]) -> String {
     out
 }
 
-/// `<'a>` where the struct borrows, for `impl<'a> X<'a>`.
+/// Returns `<'a>` if the struct borrows, for `impl<'a> X<'a>`.
 fn impl_generics(message: &Message, s: &Struct) -> &'static str {
     if message.borrows(s) { "<'a>" } else { "" }
 }
@@ -234,7 +235,7 @@ fn message_trait(out: &mut String, module: &Module, message: &Message) {
     }
 }
 
-/// A macro that hands the list of all messages to another macro, for tests and fuzzers.
+/// Emits `for_each_message!`, which passes the list of all messages to another macro, for tests and fuzzers.
 fn callback_macro(out: &mut String, modules: &[Module]) {
     writeln!(
         out,

@@ -1,4 +1,4 @@
-//! `brokerctl` against the real broker: what an operator types, and what comes out.
+//! Tests of `brokerctl` commands and their output against a real broker.
 
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
@@ -27,7 +27,7 @@ fn a_topic_is_made_described_changed_and_deleted() {
     let topic = json(&broker, "topic describe orders");
     assert_eq!(topic["partitions"].as_array().map(Vec::len), Some(5));
     assert_eq!(topic["configs"], serde_json::json!({ "max.message.bytes": "2000000" }));
-    let (code, message) = try_brokerctl(&broker, "topic alter orders --partitions 2", "").expect_err("fewer");
+    let (code, message) = try_brokerctl(&broker, "topic alter orders --partitions 2", "").expect_err("the partition count cannot shrink");
     assert!(code == 1 && message.contains("INVALID_PARTITIONS"), "{message}");
     let (code, message) = try_brokerctl(&broker, "topic delete ordres", "").expect_err("misspelt");
     assert!(code == 4 && message.contains("did you mean 'orders'?"), "{message}");
@@ -57,7 +57,7 @@ fn several_topics_are_chosen_by_a_pattern() {
     brokerctl(&broker, "topic delete orders-* --yes", "");
     assert_eq!(names("topic list"), ["payments"]);
     brokerctl(&broker, "topic delete nothing-* payments --if-exists", "");
-    assert!(names("topic list").is_empty(), "a pattern without a match does not spare the others");
+    assert!(names("topic list").is_empty(), "a pattern without a match does not prevent the other deletions");
 }
 
 #[test]
@@ -92,17 +92,17 @@ fn a_bundle_tells_of_everything_and_of_no_secret() {
 #[test]
 fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
     let broker = RunningBroker::start(&[]);
-    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let dir = home.path().join("dev");
     let dev = |line: &str| try_brokerctl(&broker, &format!("--json dev {line} --dir {}", dir.display()), "");
-    // Ports come in a row: with luck nobody has them.
+    // The cluster uses consecutive ports, some of which may be taken, so try several base ports.
     let mut tries = crate::harness::cluster::free_ports(9).into_iter().map(|port| 15_000 + port % 150 * 100);
     let start = format!("start --nodes 2 --memory 256M --broker {}", env!("CARGO_BIN_EXE_broker"));
     wait_until(|| {
         let port = tries.next().expect("some ports are free");
         let started = dev(&format!("{start} --port {port}"));
         if started.is_err() {
-            dev("purge").expect("it goes");
+            dev("purge").expect("the purge succeeds");
         }
         started.is_ok()
     });
@@ -115,9 +115,9 @@ fn a_cluster_for_trying_things_out_starts_stops_and_goes() {
     assert!(dev("start --nodes 3").is_err_and(|(code, message)| code == 1 && message.contains("2 nodes")));
     assert_eq!(nodes("stop")["stopped"], 2);
     assert!(nodes("status")[0]["pid"].is_null());
-    dev(&start).expect("it starts again");
+    dev(&start).expect("the cluster restarts");
     assert!(at("topic list").contains("orders"));
-    dev("purge").expect("it goes");
+    dev("purge").expect("the purge succeeds");
     assert!(!dir.exists());
     assert!(dev("status").is_err_and(|(code, _)| code == 4));
 }
@@ -170,7 +170,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     assert!(plan.ends_with("No changes were made. Add --execute to apply them.\n"), "{plan}");
     assert_eq!(json(&broker, "group describe billing")["lag"], 3);
     brokerctl(&broker, "group reset billing --all-topics --shift-by -100 --execute", "");
-    assert_eq!(json(&broker, "group describe billing")["lag"], 10, "it stops at the first record");
+    assert_eq!(json(&broker, "group describe billing")["lag"], 10, "the offset is clamped to the log start");
     brokerctl(&broker, "group reset billing --topic orders --to-datetime -1h --execute", "");
     brokerctl(&broker, "group reset billing --topic orders --to-latest --execute", "");
     let exported = brokerctl(&broker, "group reset billing --all-topics --shift-by 0 --export", "");
@@ -183,7 +183,7 @@ fn a_reset_shows_what_it_would_do_and_does_it_only_when_told() {
     let again = brokerctl(&broker, &line, "");
     assert!(again.ends_with("No changes were needed.\n"), "{again}");
     std::fs::write(file.path(), "other,orders,0,4\n").expect("written");
-    let (code, message) = try_brokerctl(&broker, &line, "").expect_err("of another group");
+    let (code, message) = try_brokerctl(&broker, &line, "").expect_err("the file is for another group");
     assert!(code == 1 && message.contains("no offsets for group 'billing', only for 'other'"), "{message}");
     let (code, message) =
         try_brokerctl(&broker, "group reset biling --all-topics --to-earliest --execute", "")
@@ -237,7 +237,7 @@ fn a_group_with_members_is_not_moved_from_under_them() {
     assert_eq!(
         (&group["members"], &group["lag"]),
         (&serde_json::json!([]), &0.into()),
-        "it has left and committed"
+        "the member has committed and left"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Clients push their metrics (KIP-714), and operators read them.
+//! Tests of client metrics (KIP-714): subscriptions, pushes, and their display to operators.
 
 use protocol::compression::{Compression, compress};
 use protocol::messages::{ApiVersionsRequest, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
@@ -11,12 +11,13 @@ use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{delete, get, http, post};
 use crate::harness::{RunningBroker, sum_of, wait_until};
 
-/// OpenTelemetry's `MetricsData` with one gauge, whose name is short.
+/// Encodes an OpenTelemetry `MetricsData` with one gauge. `name` must be short, because lengths are encoded
+/// in one byte.
 pub fn gauge(name: &str, value: f64) -> Vec<u8> {
     metric(name, value, 5, &[])
 }
 
-/// The same with a cumulative, monotonic sum.
+/// Like `gauge`, but with a cumulative, monotonic sum.
 fn counter(name: &str, value: f64) -> Vec<u8> {
     metric(name, value, 7, &[0x10, 2, 0x18, 1])
 }
@@ -28,7 +29,7 @@ fn metric(name: &str, value: f64, kind: u8, flags: &[u8]) -> Vec<u8> {
     field(1, &field(2, &field(2, &metric)))
 }
 
-/// A push of a new instance, with its current subscription id.
+/// Builds a push for a new client instance, with its current subscription id.
 pub fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryRequest<'a> {
     Client::new(broker).call(&GetTelemetrySubscriptionsRequest::default(), 0, |response| {
         PushTelemetryRequest {
@@ -40,7 +41,7 @@ pub fn new_push<'a>(broker: &RunningBroker, payload: &'a [u8]) -> PushTelemetryR
     })
 }
 
-/// Each push has a connection of its own, and so may reach any shard.
+/// Sends the push on a new connection, so it may reach any shard.
 pub fn send(broker: &RunningBroker, push: &PushTelemetryRequest<'_>) -> ErrorCode {
     Client::new(broker).call(push, 0, |response| ErrorCode(response.error_code))
 }
@@ -93,7 +94,7 @@ fn payloads_are_decompressed_within_the_size_limit() {
             )
         };
         assert_eq!(push(&gauge("one", 1.0)), ErrorCode::NONE);
-        // A response does not wait long for the decoder.
+        // The broker waits only briefly for the decoder before it responds, so retry.
         wait_until(|| push(&gauge("one", 1.0).repeat(100)) == ErrorCode::TELEMETRY_TOO_LARGE);
         wait_until(|| push(&[gauge("one", 1.0), vec![0xff]].concat()) == ErrorCode::INVALID_RECORD);
     }

@@ -1,4 +1,4 @@
-//! What a broker deletes when its wall clock is not what it was.
+//! Tests of retention after a jump of the wall clock.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,7 +16,7 @@ use protocol::wire::{Few, Records};
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 const LIST_EARLIEST: i64 = -2;
 
-/// Creates a topic and puts a record of that time into it.
+/// Creates a topic and produces one record with the given timestamp.
 fn fill(client: &mut Client, name: &str, config: (&str, &str), written: SystemTime) {
     let (config, value) = config;
     let config =
@@ -54,14 +54,14 @@ fn log_start(client: &mut Client, name: &str) -> i64 {
     client.call(&request, 7, |response| response.topics[0].partitions[0].offset)
 }
 
-/// Makes everything below the folder look as if it was written then.
+/// Sets the modification time of everything under `dir`.
 fn date_back(folder: &Path, to: SystemTime) {
-    for entry in fs::read_dir(folder).expect("a folder") {
+    for entry in fs::read_dir(folder).expect("a directory") {
         let path = entry.expect("readable").path();
         if path.is_dir() {
             date_back(&path, to);
         }
-        File::open(&path).and_then(|file| file.set_modified(to)).expect("it is ours");
+        File::open(&path).and_then(|file| file.set_modified(to)).expect("the test owns the file");
     }
 }
 
@@ -79,7 +79,7 @@ fn a_broker_whose_clock_is_a_week_ahead_of_its_last_write_deletes_by_size_and_no
     let broker = RunningBroker::start_in(dir, &flags);
     let mut client = Client::new(&broker);
     wait_until(|| log_start(&mut client, "with-size") == 1);
-    assert_eq!(log_start(&mut client, "by-time"), 0, "either the broker was away, or its clock is wrong");
+    assert_eq!(log_start(&mut client, "by-time"), 0, "either the broker was down, or its clock is wrong");
     let doubted_seconds = broker.metric("broker_clock_doubted_seconds");
     assert!((600_000.0..610_000.0).contains(&doubted_seconds), "{doubted_seconds}");
     let (_, dir) = broker.terminate_keeping_data();
@@ -87,5 +87,5 @@ fn a_broker_whose_clock_is_a_week_ahead_of_its_last_write_deletes_by_size_and_no
     let broker = RunningBroker::start_in(dir, &flags);
     let mut client = Client::new(&broker);
     wait_until(|| log_start(&mut client, "by-time") == 1);
-    assert_eq!(broker.metric("broker_clock_doubted_seconds"), 0.0, "it has written a moment ago");
+    assert_eq!(broker.metric("broker_clock_doubted_seconds"), 0.0, "the last write is recent");
 }

@@ -1,4 +1,4 @@
-//! Three brokers that are one cluster, as clients and operators see them.
+//! Tests of cluster membership and controller failover.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use protocol::messages::describe_quorum::{DescribeQuorumRequest, PartitionQuery,
 use protocol::messages::init_producer_id::InitProducerIdRequest;
 use protocol::messages::metadata::MetadataRequest;
 
-/// Quick enough for a test, slow enough for a loaded machine.
+/// Timeouts that are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 2] = ["broker_session_timeout_ms=6000", "controller_quorum_election_timeout_ms=1000"];
 
 fn create(broker: &RunningBroker, name: &str, partitions: i32, replication_factor: i16) -> ErrorCode {
@@ -27,7 +27,8 @@ fn create(broker: &RunningBroker, name: &str, partitions: i32, replication_facto
     Client::new(broker).call(&request, 7, |response| ErrorCode(response.topics[0].error_code))
 }
 
-/// The leaders of a topic's partitions, as a broker tells them; empty if it does not know the topic.
+/// Returns the leaders of a topic's partitions from a broker's Metadata response. Empty if the topic is
+/// unknown.
 fn leaders(broker: &RunningBroker, topic: &str) -> Vec<i32> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
@@ -38,7 +39,7 @@ fn leaders(broker: &RunningBroker, topic: &str) -> Vec<i32> {
     })
 }
 
-/// The brokers that take part, and the controller.
+/// Returns the ids of the unfenced brokers and the controller id.
 fn brokers(broker: &RunningBroker) -> (Vec<i32>, i32) {
     let request = DescribeClusterRequest { endpoint_type: 1, ..Default::default() };
     Client::new(broker).call(&request, 1, |response| {
@@ -73,7 +74,7 @@ fn three_nodes_are_one_cluster_that_survives_the_loss_of_its_controller() {
     for id in 1..=3 {
         let name = format!("made-through-{id}");
         assert_eq!(create(cluster.node(id), &name, 6, 1), ErrorCode::NONE);
-        // Whoever has made it there finds it there at once, the others soon.
+        // The broker that received the request lists the topic immediately, the others eventually.
         assert_eq!(leaders(cluster.node(id), &name).len(), 6);
         cluster.wait_everywhere(|broker| leaders(broker, &name).len() == 6);
         let of_first = leaders(cluster.node(1), &name);
@@ -90,7 +91,7 @@ fn three_nodes_are_one_cluster_that_survives_the_loss_of_its_controller() {
     cluster.kill(killed);
     let others = cluster.running();
     for (at, id) in others.iter().enumerate() {
-        // Within the request's time there is another controller.
+        // A new controller becomes active within the request's timeout.
         assert_eq!(create(cluster.node(*id), &format!("after-{at}"), 2, 1), ErrorCode::NONE);
     }
     let alive: Vec<i32> = others.iter().map(|id| *id as i32).collect();
@@ -127,7 +128,7 @@ fn a_broker_that_stops_in_good_order_leaves_and_comes_back_and_producer_ids_are_
     assert_eq!(cluster.terminate(leaving), Some(0));
     let alive: Vec<i32> = cluster.running().iter().map(|id| *id as i32).collect();
     for id in cluster.running() {
-        // It has been let go before it stopped: there is no session to wait for.
+        // The controlled shutdown has already fenced the broker, so its session need not expire.
         wait_until(|| brokers(cluster.node(id)).0 == alive);
         assert_eq!(create(cluster.node(id), &format!("without-{id}"), 1, 1), ErrorCode::NONE);
     }
@@ -141,7 +142,7 @@ fn a_stranger_with_a_wrong_secret_gets_nothing_and_a_broker_that_does_not_vote_f
     wait_for_brokers(&cluster, &[1]);
     assert_eq!(create(cluster.node(1), "before", 1, 1), ErrorCode::NONE);
     let start = |secret: &std::path::Path| {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         let voters = format!("--set=controller_quorum_voters={}", cluster.voters());
         let secret = format!("--set=cluster_secret_file={}", secret.display());
         let flags = [

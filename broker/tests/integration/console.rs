@@ -1,4 +1,5 @@
-//! The console's JSON and who may use it; the page itself is tried in a browser by `tools/compat/console`.
+//! Tests of the console's JSON API and its access control. `tools/compat/console` tests the page in a
+//! browser.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -26,7 +27,7 @@ fn a_browser_gets_the_page_and_others_get_the_list() {
         page.head
     );
     let text = String::from_utf8(page.body).expect("text");
-    // Whatever it names is there, and here.
+    // The broker itself serves every asset that the page references.
     let names = text.split(['"', '\'']).filter(|part| part.starts_with("console/"));
     let found: Vec<u16> =
         names.map(|name| http(&broker, "GET", &format!("/{name}"), &[], "").status).collect();
@@ -147,7 +148,7 @@ fn long_lists_come_in_parts_and_a_long_search_says_how_far_it_got() {
     for (start, onwards) in [("oldest", "after"), ("", "before")] {
         let (mut found, mut seen) = (search(start.to_owned()), 0);
         while found["records"].as_array().is_some_and(Vec::is_empty) {
-            assert_eq!(found["is_complete"], false, "it is there: {found}");
+            assert_eq!(found["is_complete"], false, "the record exists: {found}");
             seen += found["searched"]["records"].as_u64().expect("a number");
             found = search(format!("{onwards}={}", found[onwards].as_str().expect("text")));
         }
@@ -166,7 +167,7 @@ fn a_body_that_is_too_large_is_refused_before_it_comes() {
     );
     stream.write_all(head.as_bytes()).expect("sent");
     let mut status = [0; 12];
-    stream.read_exact(&mut status).expect("answered");
+    stream.read_exact(&mut status).expect("a response");
     assert_eq!(&status, b"HTTP/1.1 413");
 }
 
@@ -188,7 +189,7 @@ fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
     assert_eq!(status("POST", &[JSON, "Origin: null"], new), 403);
     assert_eq!(status("POST", &[JSON, &format!("Origin: http://{}", broker.admin)], new), 201);
 
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef\n").expect("written");
     let flag = format!("--set=admin_token_file={}", file.display());
@@ -198,7 +199,7 @@ fn pages_of_other_sites_and_whoever_has_no_token_are_refused() {
             .status
     };
     assert_eq!(http(&broker, "GET", "/v1/topics", &[], "").status, 401);
-    assert_eq!(http(&broker, "GET", "/", &["Accept: text/html"], "").status, 200, "the page asks for it");
+    assert_eq!(http(&broker, "GET", "/", &["Accept: text/html"], "").status, 200, "the page prompts for the token");
     assert_eq!(with_token("GET", "/v1/topics"), 200);
     assert_eq!(with_token("DELETE", "/v1/topics/x"), 403);
     let broker = RunningBroker::start(&["--set=console=off"]);
@@ -211,7 +212,7 @@ fn a_group_with_any_name_is_shown_reset_and_deleted() {
     let broker = RunningBroker::start(&[]);
     post(&broker, "/v1/topics", &json!({ "name": "t", "partitions": 1 }));
     brokerctl(&broker, "produce t", &numbers(1..=10));
-    // As it stands in a query: a slash, markup, and a mark that turns text around.
+    // A percent-encoded group id with a slash, markup and a right-to-left override.
     let id = "..%2F%3Cb%3E%E2%80%AE";
     let offsets = |offset: i64| json!({ "offsets": [{ "topic": "t", "partition": 0, "offset": offset }] });
     wait_until(|| post(&broker, &format!("/v1/group/offsets?id={id}"), &offsets(4)).0 == 200);
@@ -239,7 +240,7 @@ fn a_group_with_any_name_is_shown_reset_and_deleted() {
 
 #[test]
 fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = dir.path().join("token");
     std::fs::write(&file, TOKEN).expect("written");
     let token = format!("--set=admin_token_file={}", file.display());
@@ -251,7 +252,7 @@ fn users_and_rights_are_kept_and_a_right_is_asked_of_nobody_who_has_the_token() 
     assert_eq!(
         http(&open, "GET", "/v1/topics", &[], "").status,
         403,
-        "rights are in force, and there is no token"
+        "ACLs are enabled, and there is no token"
     );
     open.terminate();
     flags.push(&token);
@@ -294,7 +295,7 @@ fn quotas_are_set_shown_and_taken_away() {
     let of_user =
         json!([{ "entity": both, "quotas": { "producer_byte_rate": 1e6, "request_percentage": 12.5 } }]);
     assert_eq!(get(&broker, "/v1/quotas?search=ALI")["items"], of_user);
-    // A quota that is not named stays.
+    // Quotas that the request omits are unchanged.
     assert_eq!(set(both.clone(), json!({ "producer_byte_rate": null })).0, 200);
     assert_eq!(
         get(&broker, "/v1/quotas?search=ali")["items"][0]["quotas"],

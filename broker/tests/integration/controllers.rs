@@ -1,4 +1,5 @@
-//! Nodes that are controllers only: they keep the metadata for brokers that do not vote, and have little to say to clients.
+//! Tests of controller-only nodes, which run the metadata quorum for broker-only nodes and serve only admin
+//! requests.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use protocol::messages::{AddRaftVoterRequest, UnregisterControllerRequest};
 use protocol::{ApiKey, ErrorCode};
 use serde_json::Value;
 
-/// Quick enough for a test, slow enough for a loaded machine.
+/// The timeouts are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 7] = [
     "broker_session_timeout_ms=6000",
     "controller_quorum_election_timeout_ms=1000",
@@ -26,10 +27,10 @@ const SETTINGS: [&str; 7] = [
     "replica_slow_time_max_ms=10000",
 ];
 
-/// Brokers by their ids.
+/// Brokers by node id.
 type Brokers = BTreeMap<i64, RunningBroker>;
 
-/// Brokers that do not vote, and take part.
+/// Starts broker-only nodes and waits until each lists all of them in its metadata.
 fn join_brokers(cluster: &RunningCluster, ids: std::ops::RangeInclusive<i64>) -> Brokers {
     let brokers: Brokers = ids.map(|id| (id, cluster.join(id as i32, &[]))).collect();
     for broker in brokers.values() {
@@ -38,7 +39,7 @@ fn join_brokers(cluster: &RunningCluster, ids: std::ops::RangeInclusive<i64>) ->
     brokers
 }
 
-/// The brokers that Metadata tells clients of.
+/// Returns the broker ids in a Metadata response.
 fn ids_in_metadata(broker: &RunningBroker) -> Vec<i64> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
@@ -62,7 +63,7 @@ fn partitions(broker: &RunningBroker, topic: &str) -> Vec<(i64, Vec<i64>, Vec<i6
         .collect()
 }
 
-/// Everything that a topic holds, in order.
+/// Consumes the whole topic and returns its values, sorted.
 fn read(broker: &RunningBroker, topic: &str) -> Vec<u32> {
     let text = brokerctl(broker, &format!("consume {topic}"), "");
     let mut values: Vec<u32> = text.lines().map(|line| line.parse().expect("a number")).collect();
@@ -95,21 +96,21 @@ fn brokers_serve_what_controllers_decide_and_survive_the_loss_of_a_leader_and_of
         assert_eq!(cluster.node(id).metric("kafka_server_replicamanager_partition_count"), 0.0);
     }
 
-    // A leader dies: it is fenced, and others lead.
+    // Kill a partition leader. It is fenced, and other brokers take over its partitions.
     let (killed, ..) = partitions(through, "orders")[0];
-    let folder = brokers.remove(&killed).expect("it runs").kill();
+    let folder = brokers.remove(&killed).expect("the broker is running").kill();
     let alive: Vec<i64> = brokers.keys().copied().collect();
     let through = &brokers[&alive[0]];
     wait_until(|| ids_in_metadata(through) == alive);
     wait_until(|| partitions(through, "orders").iter().all(|(leader, ..)| alive.contains(leader)));
     let of_controllers =
         |name: &str| cluster.running().iter().map(|id| cluster.node(*id).metric(name)).sum::<f64>();
-    assert_eq!(of_controllers("kafka_controller_fenced_broker_count"), 3.0, "each of three sees one");
+    assert_eq!(of_controllers("kafka_controller_fenced_broker_count"), 3.0, "each of the three controllers counts one");
     brokerctl(through, "produce orders", &numbers(601..=700));
     assert_eq!(read(through, "orders"), (1..=700).collect::<Vec<u32>>());
 
-    // The active controller dies: another one takes over, and lets the broker back in.
-    let active = json(through, "cluster")["quorum"]["leader"].as_u64().expect("there is one") as usize;
+    // Kill the active controller. Another one becomes active and registers the restarted broker.
+    let active = json(through, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader") as usize;
     assert!((1..=3).contains(&active));
     cluster.kill(active);
     brokerctl(through, "topic create after --partitions 2 --replication-factor 2", "");
@@ -130,7 +131,7 @@ fn one_controller_may_be_away_while_brokers_go_on_and_stops_in_good_order() {
     let through = &brokers[&2];
     brokerctl(through, "topic create orders --partitions 2 --replication-factor 2", "");
     assert_eq!(cluster.terminate(1), Some(0));
-    // Nothing about the cluster changes now; what it has goes on.
+    // The metadata cannot change now, but existing partitions stay available.
     brokerctl(through, "produce orders", &numbers(1..=50));
     assert_eq!(read(&brokers[&3], "orders"), (1..=50).collect::<Vec<u32>>());
     cluster.restart(1);
@@ -162,7 +163,7 @@ fn clients_of_a_controller_may_administer_the_cluster_and_are_not_taken_for_prod
     }
     let request = MetadataRequest { topics: None, ..Default::default() };
     let frame = encode_request(1, Some("test"), &request, 12).expect("encodable").concat();
-    assert!(Client::new(controller).call_raw(&frame).is_none(), "as by Kafka, the connection is closed");
+    assert!(Client::new(controller).call_raw(&frame).is_none(), "as in Kafka, the connection is closed");
 
     let describe = |node: &RunningBroker, endpoint_type| {
         let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
@@ -204,13 +205,13 @@ fn a_controller_that_joins_follows_first_and_votes_in_the_place_of_another_one()
     wait_until(|| quorum(through) == (vec![1, 2, 3], vec![4, 5]));
     brokerctl(through, "quorum add 4", "");
     assert_eq!(quorum(through), (vec![1, 2, 3, 4], vec![5]));
-    let leader = json(through, "cluster")["quorum"]["leader"].as_u64().expect("there is one");
+    let leader = json(through, "cluster")["quorum"]["leader"].as_u64().expect("a quorum leader");
     let leaving = usize::try_from(leader % 3 + 1).expect("small");
     assert_eq!(cluster.terminate(leaving), Some(0));
     wait_until(|| try_brokerctl(through, &format!("quorum remove {leaving}"), "").is_ok());
     let left: Vec<i64> = (1..=4).filter(|id| *id != leaving as i64).collect();
     assert_eq!(quorum(through).0, left);
-    // Its vote is needed now.
+    // After this kill, a majority requires the new voter.
     let another = cluster.running()[0];
     cluster.kill(another);
     brokerctl(through, "topic create after", "");

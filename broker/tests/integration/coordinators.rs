@@ -1,4 +1,4 @@
-//! Groups whose offsets only one broker holds: they go on after its restart, when others get replicas, and while there is little space.
+//! Tests of group coordinators with an unreplicated offsets topic: restarts, reassignment and low disk space.
 
 use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
@@ -13,10 +13,11 @@ const SETTINGS: [&str; 6] = [
     "low_space_bytes=1MiB",
 ];
 
-/// Enough for every partition of `__consumer_offsets` to have some.
+/// Enough groups to cover every partition of `__consumer_offsets`.
 const GROUPS: u32 = 12;
 
-/// Each group reads the next ten records of `orders`.
+/// Consumes the next ten records of `orders` in each group, and checks that their values start at
+/// `first_value`.
 fn read_on(broker: &RunningBroker, from: u32) {
     for group in 0..GROUPS {
         let read = brokerctl(broker, &format!("consume orders --group g{group} --count 10"), "");
@@ -67,7 +68,7 @@ fn groups_go_on_when_their_only_broker_comes_back_and_when_others_get_replicas()
         try_brokerctl(cluster.node(1), "--timeout 2 produce demo", "x\n").expect_err("down");
     let expected = "partition 0 of 'demo' has no leader: its replica is on broker 2, which is down";
     assert!(code == 3 && message.starts_with(expected), "{message}");
-    let (code, message) = try_brokerctl(cluster.node(1), "cluster --check", "").expect_err("not well");
+    let (code, message) = try_brokerctl(cluster.node(1), "cluster --check", "").expect_err("unhealthy");
     assert!(code == 1 && message.contains("broker 2 is down"), "{message}");
     brokerctl(cluster.node(1), "cluster", "");
     cluster.restart(2);
@@ -78,7 +79,7 @@ fn groups_go_on_when_their_only_broker_comes_back_and_when_others_get_replicas()
     read_on(cluster.node(1), 21);
     assert_eq!(cluster.terminate(3), Some(0));
     read_on(cluster.node(1), 31);
-    // Back to one replica, of which the others hold nothing any more.
+    // Shrink to one replica again, which removes the copies on the other brokers.
     cluster.restart(3);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     brokerctl(cluster.node(1), "partition move __consumer_offsets --to 3", "");
@@ -94,7 +95,7 @@ fn groups_commit_while_produce_is_refused_for_want_of_space_and_the_broker_says_
     assert_eq!(json(&broker, "cluster --check")["problems"], serde_json::json!([]));
     let (code, dir) = broker.terminate_keeping_data();
     assert_eq!(code, Some(0));
-    // More than any disk has.
+    // A threshold above the size of any disk.
     let limit = format!("--set=low_space_bytes={}", 1u64 << 55);
     let broker = RunningBroker::start_in(dir, &["--node-id", "7", &limit]);
     wait_until(|| broker.metric("broker_disk_low_space") > 0.0);
@@ -109,7 +110,7 @@ fn groups_commit_while_produce_is_refused_for_want_of_space_and_the_broker_says_
         body.contains("broker 7 is rejecting produce requests: ") && body.contains("bytes are free"),
         "{body}"
     );
-    let (code, message) = try_brokerctl(&broker, "cluster --check", "").expect_err("not well");
+    let (code, message) = try_brokerctl(&broker, "cluster --check", "").expect_err("unhealthy");
     assert!(code == 1 && message.contains("broker 7 is rejecting produce requests: "), "{message}");
     assert_eq!(json(&broker, "cluster")["produce_refused"][0]["broker"], 7);
     assert!(brokerctl(&broker, "cluster", "").contains("\nbroker 7 is rejecting produce requests: "));

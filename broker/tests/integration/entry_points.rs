@@ -1,8 +1,10 @@
-//! Every way in applies the same authentication and authorization: entry point × identity × privileged action.
+//! Tests that every entry point applies the same authentication and authorization: entry point × identity ×
+//! privileged action.
 //!
-//! A new entry point is a row of [`entry_points`], a new action a row of [`actions::ACTIONS`]. Whatever the entry point, the super user may do everything
-//! and nobody else may do anything. Each attempt is judged by its response and, where it changes the cluster, by its effect.
-//! [`credentials`] has the rows for changed and deleted credentials, and [`indirect`] those for aliases and dead letters.
+//! A new entry point is a row of [`entry_points`], a new action a row of [`actions::ACTIONS`]. Whatever the
+//! entry point, the super user may do everything and nobody else may do anything. Each attempt is judged by
+//! its response and, where it changes the cluster, by its effect. [`credentials`] has the rows for changed
+//! and deleted credentials, and [`indirect`] those for aliases and dead letters.
 
 mod actions;
 mod clients;
@@ -29,11 +31,11 @@ use deployment::{Deployment, Node};
 
 use Identity::{Anonymous, SuperUser, User, WrongSecret};
 
-/// A way into a node.
+/// A listener of a node, and a way to connect to it.
 struct EntryPoint {
     name: &'static str,
     node: Node,
-    /// Who can be presented there.
+    /// The identities that a client can present at this entry point.
     identities: &'static [Identity],
     connect: fn(&Deployment, Node, Identity) -> Client<'_>,
 }
@@ -49,7 +51,8 @@ fn entry_points() -> Vec<EntryPoint> {
         row("admin HTTP without a token", Node::UnconfiguredBroker, &[Anonymous], clients::http),
         row("ZooKeeper", Node::UnconfiguredBroker, &[Anonymous], clients::zookeeper),
     ];
-    // The broker of the cluster forwards to the controller-only node; the standalone one decides itself.
+    // The cluster's broker forwards requests to the controller-only node. The standalone broker is its own
+    // controller.
     for node in [Node::Standalone, Node::SecuredBroker] {
         rows.extend([
             row("PLAINTEXT", node, &[Anonymous], clients::plaintext),
@@ -190,7 +193,7 @@ fn the_console_of_a_controller_only_node_with_stale_metadata_reads_and_changes_n
     cluster.kill(3);
     cluster.restart(1);
 
-    // The requests arrive while node 1 knows of no broker, and wait for the quorum.
+    // The requests arrive while node 1's metadata has no broker, and wait for the quorum.
     let user = json!({ "name": "eve", "password": "a password" }).to_string();
     let requests = [("POST /v1/users", user.as_str()), ("GET /v1/topics/orders/records", "")];
     let streams = requests.map(|(line, body)| {
@@ -203,7 +206,7 @@ fn the_console_of_a_controller_only_node_with_stale_metadata_reads_and_changes_n
     cluster.restart(2);
     for mut stream in streams {
         let mut response = String::new();
-        stream.read_to_string(&mut response).expect("answered");
+        stream.read_to_string(&mut response).expect("a response");
         assert_eq!(response.split(' ').nth(1), Some("403"), "{response}");
     }
 }
@@ -256,7 +259,7 @@ fn before_the_first_broker_registers_clients_on_other_hosts_may_only_describe() 
     let mut remote = clients::from_another_host(address);
     let described =
         remote.call(&DescribeQuorumRequest::default(), 0, |response| ErrorCode(response.error_code));
-    assert_ne!(described.expect("answered"), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    assert_ne!(described.expect("a response"), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     let mut remote = Client::Kafka(remote);
     for action in ACTIONS
         .iter()

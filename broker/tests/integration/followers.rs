@@ -1,4 +1,5 @@
-//! Consumers that read from the follower in their rack (KIP-392), and clients that are told who leads (KIP-951).
+//! Tests of fetching from the follower in the consumer's rack (KIP-392), and of leader hints in responses
+//! (KIP-951).
 
 use crate::client::Client;
 use crate::harness::cluster::RunningCluster;
@@ -15,7 +16,7 @@ use protocol::wire::Few;
 use protocol::wire::Records;
 use uuid::Uuid;
 
-/// Quick enough for a test, slow enough for a loaded machine.
+/// The timeouts are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 5] = [
     "broker_session_timeout_ms=6000",
     "controller_quorum_election_timeout_ms=1000",
@@ -36,7 +37,7 @@ fn create_topic(broker: &RunningBroker, name: &str, replication_factor: i16) {
     assert_eq!(error, ErrorCode::NONE);
 }
 
-/// A topic's only partition, as a broker knows it.
+/// The state of a topic's only partition in a broker's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Partition {
     topic_id: Uuid,
@@ -56,7 +57,7 @@ fn partition(broker: &RunningBroker, topic: &str) -> Option<Partition> {
     })
 }
 
-/// Waits until all nodes that run tell the same of the topic, with these in sync and a leader among them.
+/// Waits until all running nodes agree on the partition, with the given ISR and a leader from it.
 fn settled(cluster: &RunningCluster, topic: &str, in_sync: &[i32]) -> Partition {
     let mut found = None;
     wait_until(|| {
@@ -65,10 +66,10 @@ fn settled(cluster: &RunningCluster, topic: &str, in_sync: &[i32]) -> Partition 
         found = told[0].clone().filter(|first| first.in_sync == in_sync && in_sync.contains(&first.leader));
         found.is_some() && told.iter().all(|other| *other == found)
     });
-    found.expect("waited for")
+    found.expect("set by the wait")
 }
 
-/// What a client is told of a leader: (leader, epoch), and (node, port) of the addresses that come with it.
+/// The leader hint of a response: (leader id, leader epoch), and the (node id, port) of each endpoint.
 type Hint = ((i32, i32), Vec<(i32, i32)>);
 const NO_HINT: Hint = ((-1, -1), Vec::new());
 
@@ -116,13 +117,12 @@ struct Fetch<'a> {
     version: i16,
 }
 
-/// What it came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Fetched {
     error: ErrorCode,
     high_watermark: i64,
     preferred: i32,
-    /// Offsets of the batches.
+    /// The base offsets of the batches.
     batches: Vec<i64>,
     hint: Hint,
 }
@@ -194,7 +194,7 @@ fn clients_that_ask_the_wrong_broker_are_told_who_leads_and_where_it_is() {
     create_topic(cluster.node(1), TOPIC, 3);
     create_topic(cluster.node(1), "alone", 1);
     let (found, alone) =
-        (settled(&cluster, TOPIC, &[1, 2, 3]), partition(cluster.node(1), "alone").expect("there"));
+        (settled(&cluster, TOPIC, &[1, 2, 3]), partition(cluster.node(1), "alone").expect("the topic exists"));
 
     let other = (1..=3).find(|id| *id != found.leader).expect("two others") as usize;
     let expected = hint_of(&cluster, found.leader, found.epoch);
@@ -218,7 +218,7 @@ fn clients_that_ask_the_wrong_broker_are_told_who_leads_and_where_it_is() {
         assert_eq!((told.error, told.hint), (ErrorCode::NOT_LEADER_OR_FOLLOWER, hint), "Fetch {version}");
     }
 
-    // With the next leader the old epoch is fenced.
+    // After a leader change, the old epoch is fenced.
     cluster.kill(found.leader as usize);
     let survivors: Vec<i32> = (1..=3).filter(|id| *id != found.leader).collect();
     let next = settled(&cluster, TOPIC, &survivors);
@@ -242,7 +242,7 @@ fn consumers_are_sent_to_the_follower_in_their_rack_which_serves_them_up_to_the_
     let (at_leader, at_follower) = (cluster.node(found.leader as usize), cluster.node(follower as usize));
     let fetch = Fetch::of(&found);
     let near_follower = Fetch { rack: rack_of(follower), ..fetch };
-    // Also a request that may wait is answered at once.
+    // The redirect is returned immediately, even for a long poll.
     let told = Fetch { max_wait_ms: 30_000, offset: 10, ..near_follower }.from(at_leader);
     assert_eq!((told.error, told.preferred, told.high_watermark), (ErrorCode::NONE, follower, 10));
     assert_eq!(near_follower.from(at_leader).batches, Vec::<i64>::new());
@@ -250,7 +250,7 @@ fn consumers_are_sent_to_the_follower_in_their_rack_which_serves_them_up_to_the_
         let told = Fetch { rack, ..fetch }.from(at_leader);
         assert_eq!((told.preferred, &told.batches), (-1, &all), "rack {rack:?}");
     }
-    // Before version 11 nobody knows of racks: consumers read from the leader, and from nobody else.
+    // Before version 11, Fetch has no rack id, so only the leader serves consumers.
     assert_eq!(Fetch { version: 10, ..near_follower }.from(at_leader).batches, all);
     let told = Fetch { version: 10, ..near_follower }.from(at_follower);
     assert_eq!(told.error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -268,15 +268,16 @@ fn consumers_are_sent_to_the_follower_in_their_rack_which_serves_them_up_to_the_
     let told = Fetch { epoch: found.epoch + 1, ..near_follower }.from(at_follower);
     assert_eq!(told.error, ErrorCode::UNKNOWN_LEADER_EPOCH);
 
-    // Whoever waits at a follower hears of what comes.
+    // New records wake a fetch that waits on a follower.
     let waiting = Fetch { offset: 10, max_wait_ms: 30_000, ..near_follower };
     std::thread::scope(|scope| {
         let waiter = scope.spawn(|| waiting.from(at_follower));
         produce_one(&cluster, &found);
-        assert_eq!(waiter.join().expect("answered").batches, [10]);
+        assert_eq!(waiter.join().expect("a response").batches, [10]);
     });
 
-    // A follower that is gone is not preferred, and one that is back is, even if nothing is produced any more.
+    // A follower is not preferred while it is down. After its restart it is preferred again, even without new
+    // records.
     let third = (1..=3).find(|id| *id != found.leader && *id != follower).expect("another");
     cluster.kill(follower as usize);
     let mut left = vec![found.leader, third];
@@ -303,7 +304,7 @@ fn a_consumer_that_waits_hears_at_once_that_another_broker_leads() {
     cluster.restart(first.leader as usize);
     let second = Partition { in_sync: settled(&cluster, TOPIC, &[1, 2, 3]).in_sync, ..second };
 
-    // The preferred leader takes over while a consumer waits at the other one, and one at a follower.
+    // The preferred leader takes over while one fetch waits on the old leader and one on a follower.
     let waiting = Fetch { max_wait_ms: 30_000, ..Fetch::of(&second) };
     std::thread::scope(|scope| {
         let waiters: Vec<_> =
@@ -318,10 +319,12 @@ fn a_consumer_that_waits_hears_at_once_that_another_broker_leads() {
         let third = settled(&cluster, TOPIC, &[1, 2, 3]);
         assert_eq!(third.leader, first.leader);
         for (id, waiter) in waiters {
-            let told = waiter.join().expect("answered");
-            // Another core's metadata may lag by a moment: then the answer is empty, and the next one says it.
+            let told = waiter.join().expect("a response");
+            // Another shard's metadata may lag briefly. The response is then empty, and the next one has the
+            // error.
             let is_expected = [ErrorCode::FENCED_LEADER_EPOCH, ErrorCode::NONE].contains(&told.error);
-            // The leader of now may have been heard before the metadata names it: then there is nobody to point at.
+            // The old leader may get a message from the new one before its metadata changes, and then has no
+            // hint to return.
             let is_stale_leader = id == second.leader
                 && (told.error, &told.hint) == (ErrorCode::NOT_LEADER_OR_FOLLOWER, &NO_HINT);
             assert!(is_expected || is_stale_leader, "{id}: {told:?}");

@@ -1,4 +1,5 @@
-//! Brokers that are started with the files and variables of Apache Kafka, and the page that says what becomes of them.
+//! Tests of starting a broker with Apache Kafka's properties files and environment variables, and of
+//! `docs/from-kafka.md`.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -10,7 +11,8 @@ use protocol::messages::metadata::MetadataRequest;
 use crate::client::Client;
 use crate::harness::RunningBroker;
 
-/// A broker that is told nothing of Kafka's settings but what the file or the variables say.
+/// A broker command whose flags set no Kafka setting, so that those come only from the file or the
+/// environment.
 fn command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
     command.args(["--admin", "127.0.0.1:0", "--memory", "512M", "--cores", &first_core()]);
@@ -25,10 +27,10 @@ fn first_core() -> String {
 }
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
-/// The ids and ports of all brokers, as a client is told them.
+/// Returns the id, host and port of each broker in a Metadata response.
 fn brokers(broker: &RunningBroker) -> Vec<(i32, String, i32)> {
     Client::new(broker).call(&MetadataRequest::default(), 9, |response| {
         let one = |broker: &protocol::messages::metadata::MetadataResponseBroker<'_>| {

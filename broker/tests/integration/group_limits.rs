@@ -1,4 +1,4 @@
-//! Group coordinators bound their state and accept the commits that Kafka accepts.
+//! Tests that group coordinators bound their state and accept the commits that Kafka accepts.
 
 use protocol::ErrorCode;
 use protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
@@ -52,7 +52,7 @@ fn commit(
     })
 }
 
-/// A heartbeat of group `g`; returns the member's epoch.
+/// Sends a heartbeat to group `g` and returns the member epoch.
 fn heartbeat(client: &mut Client, member: &str, member_epoch: i32, topic: &str) -> i32 {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),

@@ -1,4 +1,4 @@
-//! Groups as their members and administrators see them: joined, committed, fetched, left, and still there after kill -9.
+//! Tests of consumer groups: membership, offsets, admin requests and recovery after kill -9.
 
 use std::time::Instant;
 
@@ -38,7 +38,7 @@ use uuid::Uuid;
 
 const TOPIC: &str = "t";
 const JOIN_VERSION: i16 = 9;
-/// Groups do not wait for more members, and sessions may be short.
+/// Flags that disable rebalance and assignment delays and allow short session timeouts.
 const QUICK: [&str; 6] = [
     "--set",
     "group.consumer.assignment.interval.ms=0",
@@ -63,7 +63,7 @@ fn find_coordinator(client: &mut Client, group: &str) -> (ErrorCode, i32) {
     })
 }
 
-/// Asks again while the coordinator loads.
+/// Retries `send` while it returns COORDINATOR_LOAD_IN_PROGRESS.
 fn once_loaded<R>(mut ask: impl FnMut() -> (ErrorCode, R)) -> (ErrorCode, R) {
     let mut outcome = ask();
     wait_until(|| {
@@ -91,7 +91,7 @@ fn join_request<'a>(group: &'a str, member: &'a str, session_timeout_ms: i32) ->
     }
 }
 
-/// What a member is told when it has joined.
+/// An owned copy of the relevant fields of a JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Joined {
     error: ErrorCode,
@@ -184,7 +184,7 @@ fn commit(
     })
 }
 
-/// (topic, partition, offset) of everything that the groups have committed, in the order of the groups.
+/// Returns the committed (topic, partition, offset) entries of each group, in the order of `groups`.
 fn fetch_all(client: &mut Client, groups: &[&str]) -> Vec<Vec<(String, i32, i64)>> {
     let ask = || {
         let asked = groups.iter().map(|group| OffsetFetchRequestGroup {
@@ -222,7 +222,7 @@ fn fetch_all(client: &mut Client, groups: &[&str]) -> Vec<Vec<(String, i32, i64)
     found
 }
 
-/// (state, members) of each group.
+/// Returns the (error, state, member count) of each group.
 fn describe(client: &mut Client, groups: &[&str]) -> Vec<(ErrorCode, String, usize)> {
     let request = DescribeGroupsRequest {
         groups: groups.iter().map(|group| (*group).into()).collect(),
@@ -256,7 +256,7 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
     assert_eq!(alone.members, std::slice::from_ref(&alone.member));
     assert_eq!(sync(&mut first, "g", &alone), (ErrorCode::NONE, alone.member.clone().into_bytes()));
 
-    // The second one waits until the first has come again.
+    // The second member's join waits until the first has rejoined.
     let mut second = Client::new(&broker);
     let waiting = std::thread::spawn(move || {
         let joined = join(&mut second, "g", "", 30_000);
@@ -283,7 +283,7 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
         "a stale generation"
     );
 
-    // Both members are there after a crash, in their generation, with their offsets.
+    // Both members, their generation and their offsets survive a crash.
     let broker = start_in(broker.kill(), "0-1");
     let (mut first, mut second) = (Client::new(&broker), Client::new(&broker));
     let committed = vec![(TOPIC.to_owned(), 0, 10), (TOPIC.to_owned(), 1, 11), (TOPIC.to_owned(), 3, 13)];
@@ -293,7 +293,7 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
     assert_eq!(sync(&mut second, "g", &follower).0, ErrorCode::NONE);
     assert_eq!(commit(&mut second, "g", Some(&follower), TOPIC, &[(1, 21)]), [(1, ErrorCode::NONE)]);
 
-    // One leaves, the other is alone again.
+    // One member leaves, and the other rebalances alone.
     let leave = LeaveGroupRequest {
         group_id: "g".into(),
         members: vec![MemberIdentity { member_id: follower.member.as_str().into(), ..Default::default() }],
@@ -308,7 +308,7 @@ fn a_group_of_two_shares_its_work_commits_and_goes_on_after_kill_9() {
     assert_eq!((again.generation, again.members.len()), (3, 1));
     assert_eq!(sync(&mut first, "g", &again).0, ErrorCode::NONE);
 
-    // Another number of cores finds the same.
+    // The state survives a restart with a different number of cores.
     let (code, dir) = broker.terminate_keeping_data();
     assert_eq!(code, Some(0));
     let broker = start_in(dir, "0");
@@ -346,7 +346,7 @@ fn many_groups_are_spread_over_the_cores_and_none_of_their_offsets_is_lost() {
     let mut sorted = names.clone();
     sorted.sort();
     assert_eq!(list(&mut client), sorted);
-    // Offsets of a topic that is deleted go with it.
+    // Deleting a topic deletes its offsets.
     let by_name = DeleteTopicState { name: Some("gone".into()), ..Default::default() };
     let delete = DeleteTopicsRequest { topics: vec![by_name], timeout_ms: 60_000, ..Default::default() };
     assert_eq!(client.call(&delete, 6, |response| response.responses[0].error_code), 0);
@@ -371,7 +371,7 @@ fn administrators_list_describe_and_delete_groups_and_offsets() {
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 2, &[]);
     let unknown = describe(&mut client, &["a"]);
-    assert_eq!(unknown[0].0, ErrorCode::NOT_COORDINATOR, "nobody has asked for a coordinator yet");
+    assert_eq!(unknown[0].0, ErrorCode::NOT_COORDINATOR, "no FindCoordinator request was sent yet");
     assert_eq!(list(&mut client), Vec::<String>::new());
     find_coordinator(&mut client, "a");
     let done = |partition| (partition, ErrorCode::NONE);
@@ -429,7 +429,7 @@ fn administrators_list_describe_and_delete_groups_and_offsets() {
     let broker = start_in(broker.kill(), "0-1");
     let mut client = Client::new(&broker);
     assert_eq!(fetch_all(&mut client, &["a"]), [vec![]]);
-    assert_eq!(list(&mut client), ["b"], "a group without generation is gone with the process");
+    assert_eq!(list(&mut client), ["b"], "a group without a completed rebalance is not persisted");
 }
 
 #[test]
@@ -492,7 +492,8 @@ fn the_topic_of_offsets_is_internal_and_no_producer_writes_to_it() {
     assert_eq!(error, ErrorCode::INVALID_TOPIC_EXCEPTION);
 }
 
-/// What a member of a consumer group hears: its epoch, and its partitions of `TOPIC` if they are told.
+/// Sends a ConsumerGroupHeartbeat. Returns the error, the member epoch and, if the response has an
+/// assignment, the partitions of `TOPIC`.
 fn consumer_heartbeat(
     client: &mut Client,
     group: &str,
@@ -542,10 +543,10 @@ fn a_consumer_group_assigns_by_itself_and_survives_kill_9() {
     );
     let owned = consumer_heartbeat(&mut client, "c", one, 1, Some((topic_id, &[0, 1, 2, 3])));
     assert_eq!((owned.0, owned.1), (ErrorCode::NONE, 1));
-    // The second one gets its half when the first has given it up.
+    // The second member gets its half once the first has revoked it.
     assert_eq!(consumer_heartbeat(&mut client, "c", two, 0, None).0, ErrorCode::NONE);
     let (_, epoch, kept) = consumer_heartbeat(&mut client, "c", one, 1, None);
-    let kept = kept.expect("there is something to give up");
+    let kept = kept.expect("a reduced assignment");
     assert_eq!((epoch, kept.len()), (1, 2));
     let given_up = consumer_heartbeat(&mut client, "c", one, 1, Some((topic_id, &kept)));
     assert_eq!((given_up.0, given_up.1), (ErrorCode::NONE, 2));
@@ -556,7 +557,7 @@ fn a_consumer_group_assigns_by_itself_and_survives_kill_9() {
         let (error, epoch, got) = consumer_heartbeat(&mut client, "c", two, 2, None);
         (error, (epoch, got))
     });
-    let mut all = [kept.clone(), got.expect("what the first has given up")].concat();
+    let mut all = [kept.clone(), got.expect("the revoked partitions")].concat();
     all.sort();
     assert_eq!((error, epoch, all), (ErrorCode::NONE, 2, vec![0, 1, 2, 3]));
     let describe =
@@ -573,7 +574,7 @@ fn a_consumer_group_assigns_by_itself_and_survives_kill_9() {
     }
 }
 
-/// A member's request to join that nobody has answered yet.
+/// Sends a JoinGroup request without waiting for the response.
 fn send_join(client: &mut Client, group: &str, member: &str) {
     let request = join_request(group, member, 30_000);
     client.send_raw(&encode_request(7, Some("test"), &request, JOIN_VERSION).expect("encodable").concat());
@@ -590,7 +591,7 @@ fn whoever_waits_for_a_group_is_forgotten_with_its_connection_and_told_when_the_
     find_coordinator(&mut client, "g");
     let first = join(&mut client, "g", "", 30_000);
     assert_eq!(sync(&mut client, "g", &first).0, ErrorCode::NONE);
-    // On connections of both cores, whichever has the group.
+    // Use several connections, so that they land both on the group's shard and on the other.
     for _ in 0..8 {
         let mut other = Client::new(&broker);
         let id = other.call(&join_request("g", "", 30_000), JOIN_VERSION, |r| r.member_id.to_string());
@@ -606,7 +607,7 @@ fn whoever_waits_for_a_group_is_forgotten_with_its_connection_and_told_when_the_
     let began = Instant::now();
     assert_eq!(broker.terminate(), Some(0));
     assert!(began.elapsed() < DEADLINE);
-    let answer = last.receive_raw().expect("it is told");
+    let answer = last.receive_raw().expect("a response");
     let (_, response) = decode_response::<JoinGroupResponse<'_>>(&answer, JOIN_VERSION).expect("decodable");
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NOT_COORDINATOR);
 }

@@ -1,4 +1,4 @@
-//! `brokerctl cluster --check`, the console and the metrics report the same problems.
+//! Tests that `brokerctl cluster --check`, the console and the metrics report the same problems.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::harness::{RunningBroker, wait_until};
 const SETTINGS: [&str; 3] =
     ["controller_quorum_election_timeout_ms=1000", "journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
 
-/// The kinds that any node's metrics report.
+/// Returns the problem kinds that the metrics of any node report.
 fn kinds_in_metrics(cluster: &RunningCluster) -> Vec<String> {
     let pages: String =
         cluster.running().into_iter().map(|id| cluster.node(id).http_get("/metrics").1).collect();

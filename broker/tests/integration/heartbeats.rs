@@ -1,4 +1,4 @@
-//! A broker's heartbeats when what the active controller answers does not arrive.
+//! Tests of broker heartbeats when the active controller's responses are delayed.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,14 +11,15 @@ use crate::harness::brokerctl::brokerctl;
 use crate::harness::cluster::{SECRET, free_ports, node_flags};
 use crate::harness::{RunningBroker, wait_until};
 
-/// Half of it is how long an answer is waited for.
+/// A heartbeat times out after half the session timeout.
 const SESSION: &str = "broker_session_timeout_ms=2000";
-/// Length of a link's first message, and where it says what the link is for (broker/transport/src/cluster/handshake.rs).
+/// The length of a link's hello message, and the offset of its purpose byte
+/// (broker/transport/src/cluster/handshake.rs).
 pub const HELLO_BYTES: usize = 64;
 pub const PURPOSE_AT: usize = 6;
 const CONTROL: u8 = 2;
 
-/// Stands between a controller and everybody who dials it; can hold back what is answered on links for requests to the active controller.
+/// A TCP proxy in front of a controller that can hold back the responses on control links.
 struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -27,7 +28,7 @@ struct Proxy {
 #[derive(Default)]
 struct Shared {
     holds_answers: AtomicBool,
-    /// How often something has come from a broker on a link for requests.
+    /// The number of reads from brokers on control links, which approximates the number of requests.
     requests: AtomicU64,
 }
 
@@ -55,7 +56,7 @@ impl Proxy {
     }
 }
 
-/// Passes on what the two ends of a link say, until one of them ends it.
+/// Relays a link in both directions until either end closes it.
 fn relay(mut broker: TcpStream, mut controller: TcpStream, shared: &Arc<Shared>) {
     let mut hello = [0; HELLO_BYTES];
     if broker.read_exact(&mut hello).and_then(|()| controller.write_all(&hello)).is_err() {
@@ -77,7 +78,7 @@ fn relay(mut broker: TcpStream, mut controller: TcpStream, shared: &Arc<Shared>)
             shared.requests.fetch_add(1, Ordering::SeqCst);
         }
     });
-    answers.join().expect("it ends with the link");
+    answers.join().expect("the thread exits when the link closes");
 }
 
 pub fn pass(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut()) {
@@ -93,9 +94,9 @@ pub fn pass(mut from: TcpStream, mut to: TcpStream, mut before_each: impl FnMut(
     let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
 
-/// A node of a cluster whose only voter is node 1, a controller at `voter`; with further settings.
+/// Starts a node with extra settings in a cluster whose only voter is node 1, a controller at `voter`.
 fn start(id: i32, voter: SocketAddr, settings: &[&str]) -> RunningBroker {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let secret = dir.path().join("secret");
     std::fs::write(&secret, SECRET).expect("written");
     let mut flags = node_flags(id, &format!("1@{voter}"), &secret);
@@ -114,11 +115,12 @@ fn a_heartbeat_whose_answer_does_not_come_is_sent_again() {
     brokerctl(&broker, "topic create before", "");
 
     proxy.hold_answers(true);
-    // The first may have been answered before. A third comes only if the second was given up: answers may take a minute otherwise.
+    // The first heartbeat may already have its response. A third is sent only if the second has timed out.
+    // Without that timeout, the broker could wait a minute for a response.
     let sent = proxy.requests();
     wait_until(|| proxy.requests() >= sent + 4);
     proxy.hold_answers(false);
-    // All that were sent have kept the broker's registration alive, and late answers confuse nobody.
+    // The heartbeats have kept the broker's session alive, and the late responses are harmless.
     brokerctl(&broker, "topic create after", "");
     assert_eq!(controller.metric("kafka_controller_fenced_broker_count"), 0.0);
 }

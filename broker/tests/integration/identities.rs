@@ -1,4 +1,4 @@
-//! Certificates, tokens and SCRAM credentials identify the right principal.
+//! Tests that certificates, tokens and SCRAM credentials identify the right principal.
 
 mod oauth;
 pub mod resumption;
@@ -34,7 +34,7 @@ fn begin_login(broker: &RunningBroker, mechanism: &str) -> Client {
     client
 }
 
-/// The broker's next SASL message; none if it rejects the login.
+/// Sends a SASL message and returns the broker's response, or `None` if the login is rejected.
 fn authenticate(client: &mut Client, message: &[u8]) -> Option<String> {
     let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
     client.call(&request, 2, |response| {

@@ -1,4 +1,4 @@
-//! The replication factor of the topics that brokers create for themselves.
+//! Tests of the replication factor of internal topics.
 
 use protocol::ErrorCode;
 use protocol::messages::FindCoordinatorRequest;

@@ -1,4 +1,4 @@
-//! Batches that exceed the limits of the requests that produce, replicate or fetch them.
+//! Tests of batches that exceed the size limits of the requests that produce, replicate or fetch them.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -70,7 +70,7 @@ fn is_all_in_sync(broker: &RunningBroker) -> bool {
     found.len() == PARTITIONS as usize && found.values().all(|(leader, in_sync)| *leader > 0 && *in_sync == 3)
 }
 
-/// Sends a batch of a value of so many bytes that compresses to next to nothing, and wants it on all replicas.
+/// Produces, with acks=all, one highly compressible value of `value_bytes` in a zstd batch.
 fn produce(broker: &RunningBroker, partition: i32, value_bytes: usize) -> ErrorCode {
     let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     let mut builder = BatchBuilder::new(options);
@@ -100,7 +100,7 @@ fn a_large_batch_reaches_all_replicas_and_other_partitions_of_its_leader_stay_in
 
     assert_eq!(produce(broker, large, LARGE_BYTES + 1000), ErrorCode::MESSAGE_TOO_LARGE);
     for _ in 0..2 {
-        // It may find that its segment has yet to be made ready.
+        // The produce request gets a retriable error while the segment is being prepared.
         wait_until(|| match produce(broker, large, LARGE_BYTES) {
             ErrorCode::NONE => true,
             error => {

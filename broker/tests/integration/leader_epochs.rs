@@ -1,4 +1,5 @@
-//! What consumers hear when they ask whether their position is still in the log (KIP-320), above all where nothing has been appended since the leader changed.
+//! Tests of truncation detection for consumers (KIP-320), especially when nothing has been appended since a
+//! leader change.
 
 use crate::client::Client;
 use crate::harness::cluster::RunningCluster;
@@ -20,10 +21,11 @@ use protocol::wire::{Few, Records};
 const TOPIC: &str = "quiet";
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// Kafka's answer where it knows nothing.
+/// Kafka's undefined leader epoch and end offset.
 const UNDEFINED: (i32, i64) = (-1, -1);
 
-/// What a broker says while it, or one of its cores, has yet to hear of a new leader, or a new leader of its followers.
+/// Transient errors that occur until all shards of a broker have applied a leader change and the followers
+/// have reported to the new leader.
 const NOT_YET: [ErrorCode; 4] = [
     ErrorCode::FENCED_LEADER_EPOCH,
     ErrorCode::UNKNOWN_LEADER_EPOCH,
@@ -39,7 +41,7 @@ fn create_topic(broker: &RunningBroker, replication_factor: i16) {
     assert_eq!(error, ErrorCode::NONE);
 }
 
-/// (leader, its epoch, how many replicas are in sync) of the topic's only partition.
+/// Returns the (leader, leader epoch, ISR size) of the topic's only partition.
 fn partition(broker: &RunningBroker) -> Option<(i32, i32, usize)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
@@ -57,7 +59,7 @@ struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    /// Waits until all nodes that run are in sync and tell the same.
+    /// Waits until all running nodes are in the ISR and agree on the leader.
     fn of(cluster: &'a RunningCluster) -> Leader<'a> {
         let running = cluster.running();
         let mut found = None;
@@ -70,11 +72,11 @@ impl<'a> Leader<'a> {
                 .filter(|first| told.iter().all(|other| *other == Some(*first)));
             found.is_some()
         });
-        let (id, epoch, _) = found.expect("waited for");
+        let (id, epoch, _) = found.expect("set by the wait");
         Leader { broker: cluster.node(id as usize), id: id as usize, epoch }
     }
 
-    /// Asks until there is an answer.
+    /// Retries `send` until its error is not one of `TRANSIENT_ERRORS`.
     fn ask<T>(&self, ask: impl Fn(&mut Client) -> (ErrorCode, T)) -> (ErrorCode, T) {
         let mut answer = None;
         wait_until(|| {
@@ -82,7 +84,7 @@ impl<'a> Leader<'a> {
             answer = Some(told).filter(|(error, _)| !NOT_YET.contains(error));
             answer.is_some()
         });
-        answer.expect("waited for")
+        answer.expect("set by the wait")
     }
 
     fn produce(&self, records: usize) {
@@ -110,7 +112,7 @@ impl<'a> Leader<'a> {
         assert_eq!(error, ErrorCode::NONE);
     }
 
-    /// ListOffsets: an offset, and the epoch that the leader names with it.
+    /// Sends ListOffsets, and returns the offset and its leader epoch.
     fn offset(&self, timestamp: i64) -> (i64, i32) {
         let (error, found) = self.ask(|client| {
             let row =
@@ -126,7 +128,8 @@ impl<'a> Leader<'a> {
         found
     }
 
-    /// OffsetForLeaderEpoch: the epoch that the leader knows, and where it ended.
+    /// Sends OffsetForLeaderEpoch, and returns the largest known epoch up to `leader_epoch` and its end
+    /// offset.
     fn end_of_epoch(&self, leader_epoch: i32) -> (i32, i64) {
         let (error, found) = self.ask(|client| {
             let row = OffsetForLeaderPartition {
@@ -148,7 +151,8 @@ impl<'a> Leader<'a> {
         found
     }
 
-    /// A fetch by a client whose last record is of that epoch: an error, where the logs part, and the offsets of batches.
+    /// Sends Fetch, and returns the error, the diverging epoch with its end offset, and the base offsets of
+    /// the batches.
     fn fetch(&self, fetch_offset: i64, last_fetched_epoch: i32) -> (ErrorCode, (i32, i64), Vec<i64>) {
         let (error, (diverging, batches)) = self.ask(|client| {
             let row = FetchPartition {
@@ -224,7 +228,7 @@ fn consumers_keep_their_positions_at_the_end_of_a_quiet_partition_when_its_leade
     assert_eq!(second.end_of_epoch(written_in), (written_in, 3));
     assert_eq!((second.end_of_epoch(quiet), second.end_of_epoch(quiet + 1)), ((quiet, 3), UNDEFINED));
 
-    // A third leader has not appended anything either, and the second has left nothing that would tell of its epoch.
+    // The third leader appends nothing either, and the second leader's epoch has left no trace in the log.
     cluster.restart(preferred);
     let second = Leader::of(&cluster);
     let topic = TopicPartitions { topic: TOPIC.into(), partitions: vec![0], ..Default::default() };
@@ -239,7 +243,8 @@ fn consumers_keep_their_positions_at_the_end_of_a_quiet_partition_when_its_leade
     let ends = [written_in, quiet, current, current + 1].map(|epoch| third.end_of_epoch(epoch));
     assert_eq!(ends, [(written_in, 3), (written_in, 3), (current, 3), UNDEFINED]);
 
-    // Whoever has fetched up to here goes on; who has more, or something of an epoch without records, hears where the logs part.
+    // A position within the log is valid. One beyond its epoch's end, or in a past epoch without records,
+    // gets a diverging epoch.
     assert_eq!(third.fetch(3, written_in), (ErrorCode::NONE, UNDEFINED, vec![]));
     assert_eq!(third.fetch(3, current), (ErrorCode::NONE, UNDEFINED, vec![]));
     assert_eq!(third.fetch(0, written_in), (ErrorCode::NONE, UNDEFINED, vec![0]));

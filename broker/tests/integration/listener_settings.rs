@@ -1,4 +1,4 @@
-//! No setting silently weakens a listener's security.
+//! Tests that no setting silently weakens a listener's security.
 
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +20,7 @@ const SASL_OVER_TLS: &str = "SASL (SCRAM-SHA-256, SCRAM-SHA-512, PLAIN)";
 /// The sources of a configuration.
 #[derive(Debug, Default, Clone, Copy)]
 struct Sources<'a> {
-    /// Name and content.
+    /// The name and content of the configuration file.
     file: Option<(&'a str, &'a str)>,
     /// `NAME=VALUE`, separated by spaces.
     variables: &'a str,
@@ -36,10 +36,10 @@ fn variables(variables: &str) -> Sources<'_> {
 }
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
-/// `--check` reads the files that the settings need.
+/// Creates the credential files that the settings refer to, because `--check` reads them.
 fn add_credentials(command: &mut Command, dir: &Path) {
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let secret = "A".repeat(43);
@@ -65,7 +65,7 @@ impl Sources<'_> {
         command.args(self.flags.split_whitespace()).current_dir(dir);
     }
 
-    /// Standard output, or standard error if the broker exits with 1.
+    /// Runs the broker with `flag`. Returns its standard output, or its standard error if it exits with 1.
     fn run(self, dir: &Path, flag: &str) -> Result<String, String> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
         self.add_to(command.env_clear().arg(flag), dir);
@@ -92,7 +92,7 @@ impl Sources<'_> {
         assert!(error.contains(cause), "{self:?}: {error}");
     }
 
-    /// The broker, its standard output and its log.
+    /// Starts the broker, and returns it with its standard output and its log.
     fn start(self, dir: &Path) -> (RunningBroker, String, String) {
         let create = |name| std::fs::File::create(dir.join(name)).expect("created");
         let mut command = broker_command(dir);
@@ -104,7 +104,8 @@ impl Sources<'_> {
     }
 }
 
-/// Address, encryption, authentication and ACLs of a port in the table; empty if it is not there.
+/// Returns the address, encryption, authentication and ACL columns of `port` in the printed port table. Empty
+/// if the port is not listed.
 fn row(printed: &str, port: &str) -> Vec<String> {
     let line = printed.lines().find_map(|line| line.strip_prefix(&format!("  {port}  ")));
     line.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Brokers with several data directories: placement, failed disks, and moves.
+//! Tests of brokers with several data directories: placement, failed disks, and moves.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,7 +50,8 @@ fn disk(line: &str) -> Result<String, String> {
     Ok(String::from_utf8(out).unwrap())
 }
 
-/// The partitions of a topic by the name of their directory. Copies are listed under "NAME future", and an offline directory as "NAME offline".
+/// Returns the partitions of a topic by directory name. Future replicas are listed under "NAME future", and
+/// an offline directory as "NAME offline".
 fn placement(broker: &RunningBroker, topic: &str) -> BTreeMap<String, Vec<i32>> {
     Client::new(broker).call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4, |response| {
         let mut placement = BTreeMap::<String, Vec<i32>>::new();
@@ -80,7 +81,7 @@ fn alter(broker: &RunningBroker, topic: &str, partitions: &[i32], path: &Path) -
     })
 }
 
-/// Moves all replicas of a topic that the broker has.
+/// Moves all of the broker's replicas of a topic to `path`, and waits for completion.
 fn move_all(broker: &RunningBroker, topic: &str, path: &Path) {
     let mut partitions: Vec<i32> = placement(broker, topic).into_values().flatten().collect();
     partitions.sort_unstable();
@@ -174,7 +175,7 @@ fn an_unmounted_disk_stays_offline_until_it_returns_or_is_replaced() {
     assert!(start_error(home.path(), "b").contains("was replaced"));
     fs::remove_dir_all(&second).unwrap();
     let broker = start(home.path(), "b");
-    assert_eq!(leaders(&broker, "t")[lost], None, "an empty replica does not lead by itself");
+    assert_eq!(leaders(&broker, "t")[lost], None, "an empty replica is not elected automatically");
     brokerctl(&broker, "partition elect --unclean t", "");
     assert_eq!(consumed(&broker, "t").lines().count(), 100);
     brokerctl(&broker, "cluster --check", "");
@@ -347,7 +348,7 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
     let (data, second) = (cluster.data_dir(3), second_directory(&cluster, 3));
     let healthy = placement(cluster.node(3), "t")["data"].clone();
     brokerctl(cluster.node(1), "topic create large --partitions 2 --replication-factor 3", "");
-    // From now on nothing can be created there.
+    // Replace the directory with a file, so that creating files in it fails.
     fs::remove_dir_all(&second).unwrap();
     fs::write(&second, "").unwrap();
     for partition in 0..2 {

@@ -1,4 +1,5 @@
-//! Logger names, in filters and in the output, are those of earlier releases, whichever crate logs.
+//! Tests that logger names, in filters and in the output, are those of earlier releases, whichever crate
+//! logs.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! `brokerctl migrate` from one broker to others: records keep their offsets, groups go on where they were, and producers are let in when it is finished.
+//! Tests of `brokerctl migrate`: records keep their offsets, groups resume from their committed offsets, and
+//! the target accepts producers only after `finish`.
 
 mod access;
 mod divergence;
@@ -15,7 +16,7 @@ use protocol::messages::write_txn_markers::{
 use protocol::records::{BatchBuilder, BatchOptions, fill_gap};
 use protocol::wire::Records;
 
-/// Each partition's first offset and its end.
+/// Returns the log start offset and log end offset of each partition.
 fn bounds(broker: &RunningBroker, topic: &str) -> Vec<(i64, i64)> {
     let described = json(broker, &format!("topic describe {topic}"));
     let partitions = described["partitions"].as_array().cloned().unwrap_or_default();
@@ -51,8 +52,8 @@ fn a_topic_and_its_group_move_while_records_come_in_and_brokers_die() {
     let configs = brokerctl(&new, "config get group billing", "");
     assert!(configs.contains("streams.num.standby.replicas") && configs.contains("50002"), "{configs}");
 
-    // The copy belongs to its original still.
-    let (code, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("refused");
+    // The target rejects producers until the migration is finished.
+    let (code, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("rejected");
     assert!(code == 1 && message.contains("is being migrated from another cluster"), "{message}");
     brokerctl(&old, "produce orders --partition 1", &numbers(101..=150));
     let new = RunningBroker::start_in(new.kill(), &[]);
@@ -99,7 +100,7 @@ fn nothing_is_switched_while_the_old_cluster_is_in_use() {
             Err(_) => false,
         });
         let finish = format!("{migrate} finish --quiet 0 --wait 1");
-        let (code, message) = try_brokerctl(&new, &finish, "").expect_err("a consumer is there");
+        let (code, message) = try_brokerctl(&new, &finish, "").expect_err("a consumer is active");
         assert!(code == 1 && message.contains("billing"), "{message}");
         let (_, message) = try_brokerctl(&new, "produce orders", "mine\n").expect_err("still a copy");
         assert!(message.contains("POLICY_VIOLATION"), "{message}");
@@ -163,14 +164,14 @@ fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
     };
     assert_eq!(copy("old/1", -1, &[]), (ErrorCode::NONE, 0));
     assert_eq!(copy("old/1", -1, &batch(5, -1)), (ErrorCode::OFFSET_OUT_OF_RANGE, 0));
-    // Far away, and one after the other.
+    // A distant offset is accepted if filler batches keep the offsets contiguous.
     let far = 10_000_000_000;
     let mut bytes = Vec::new();
     fill_gap(0, far, &mut bytes);
     bytes.extend(batch(far, -1));
     assert_eq!(copy("old/1", far, &bytes), (ErrorCode::NONE, far + 1));
     assert_eq!(bounds(&broker, "orders"), [(far, far + 1)]);
-    assert_eq!(copy("old/1", -1, &bytes), (ErrorCode::OFFSET_OUT_OF_RANGE, far + 1), "a repetition");
+    assert_eq!(copy("old/1", -1, &bytes), (ErrorCode::OFFSET_OUT_OF_RANGE, far + 1), "a duplicate");
     assert_eq!(copy("old/1", -1, &batch(far + 1, 5)), (ErrorCode::INVALID_RECORD, far + 1));
     assert_eq!(copy("old/2", -1, &batch(far + 1, -1)), (ErrorCode::POLICY_VIOLATION, -1));
     let mut damaged = batch(far + 1, -1);
@@ -178,7 +179,7 @@ fn a_copy_takes_batches_where_it_ends_and_from_its_source_only() {
     assert_eq!(copy("old/1", -1, &damaged), (ErrorCode::CORRUPT_MESSAGE, far + 1));
     assert_eq!(copy("old/1", -1, &[1, 2, 3]).1, far + 1);
 
-    // A transaction whose batches were refused here ends without a trace.
+    // The marker of a transaction whose batches were rejected is acknowledged but not appended.
     let topics = vec![WritableTxnMarkerTopic {
         name: "orders".into(),
         partition_indexes: vec![0],
@@ -270,7 +271,7 @@ fn nothing_is_switched_if_a_topic_is_created_while_finish_waits() {
                 .is_ok_and(|text| text.contains("\"Stable\""))
         });
         let finishing = scope.spawn(|| try_brokerctl(&new, &finish, ""));
-        // It copies only after it has listed the topics.
+        // `finish` copies records only after it has listed the topics.
         wait_until(|| bounds(&new, "orders") == [(0, 1)]);
         brokerctl(&old, "topic create payments", "");
         brokerctl(&old, "produce orders", "2\n");

@@ -1,4 +1,5 @@
-//! What Prometheus and Grafana are told of topics and groups, and that they ask for what there is.
+//! Tests of topic and group metrics, and that the manual, the alerts and the dashboard use only metrics that
+//! exist.
 
 use std::collections::BTreeSet;
 
@@ -62,12 +63,12 @@ fn the_lag_of_a_group_is_known_where_other_brokers_lead_its_partitions() {
         told = (1..=3).flat_map(lag).collect();
         told == [40]
     });
-    assert_eq!(told, [40], "one coordinator tells the lag of all partitions");
+    assert_eq!(told, [40], "one coordinator reports the lag of all partitions");
 }
 
-/// The names of metrics in a text.
+/// Extracts the words of `text` that look like metric names.
 fn names(text: &str) -> impl Iterator<Item = &str> {
-    // Some settings begin like metrics.
+    // Some settings have the same prefixes as metrics.
     let settings = include_str!("../../../tools/broker.example.toml");
     let is_setting = |word: &str| settings.lines().any(|line| line.starts_with(&format!("#{word} = ")));
     let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
@@ -97,7 +98,7 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
     let bucket = tempfile::tempdir().unwrap();
     let url = format!("remote_url=file://{}", bucket.path().display());
     let broker = RunningBroker::start(&["--set", &url, "--set", "restore_point_interval_ms=1000"]);
-    // Metrics of requests, topics, groups and znodes exist once there are some.
+    // The metrics of requests, topics, groups and znodes appear on first use.
     let node = serde_json::json!({ "path": "/a", "data": "" });
     assert_eq!(crate::harness::http::post(&broker, "/v1/znodes", &node).0, 200);
     brokerctl(&broker, "topic create orders", "");
@@ -107,7 +108,7 @@ fn every_metric_that_the_manual_alerts_and_the_dashboard_name_exists() {
     brokerctl(&broker, "records delete orders --before 1 --execute", "");
     wait_until(|| has_metric(&metrics(&broker), "broker_restore_point_timestamp_seconds"));
     let text = metrics(&broker);
-    // For these others look.
+    // Other tests check these metrics.
     let is_elsewhere = |name: &str| METRICS_OF_A_CLUSTER.contains(&name) || name == METRIC_OF_TLS;
     let is_series = |name: &str| {
         text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))

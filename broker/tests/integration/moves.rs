@@ -1,4 +1,4 @@
-//! Connections that move to the core that they need: clients see nothing of it.
+//! Tests that moving a connection to the shard that owns its partitions is invisible to the client.
 
 use crate::client::Client;
 use crate::harness::{RunningBroker, sum_of};
@@ -9,9 +9,9 @@ use protocol::wire::Few;
 
 const FETCH_VERSION: i16 = 12;
 const TOPIC: &str = "t";
-/// More than two windows of what decides about a move.
+/// More than two of the sampling windows that decide whether a connection moves.
 const FETCHES: i32 = 200;
-/// Each has an even chance to be where it belongs from the beginning.
+/// Each connection has a 50% chance of starting on the right shard.
 const CONNECTIONS: usize = 24;
 
 fn moves(broker: &RunningBroker) -> f64 {
@@ -22,7 +22,7 @@ fn moves(broker: &RunningBroker) -> f64 {
     sum("connection_moved_here_total")
 }
 
-/// A topic of one partition.
+/// Creates `TOPIC` with one partition.
 fn create_topic(broker: &RunningBroker) {
     let name = TOPIC.into();
     let topic = CreatableTopic { name, num_partitions: 1, replication_factor: 1, ..Default::default() };
@@ -31,7 +31,7 @@ fn create_topic(broker: &RunningBroker) {
     assert_eq!(error, ErrorCode::NONE);
 }
 
-/// One fetch; the error and the session's id.
+/// Sends a fetch, and returns the error and the session id.
 fn fetch(client: &mut Client, session_id: i32, session_epoch: i32) -> (ErrorCode, i32) {
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = FetchTopic { topic: TOPIC.into(), partitions: Few::one(partition), ..Default::default() };

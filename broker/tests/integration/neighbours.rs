@@ -1,4 +1,5 @@
-//! Three configuration files as tutorials of Kafka have them, started one after the other on one machine: one cluster, with nothing else to set up.
+//! Tests that three brokers with the configuration files of a Kafka tutorial, started in sequence on one
+//! machine, form a cluster without further setup.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -30,14 +31,14 @@ fn is_leader_of_a_tree(port: u16) -> bool {
 
 #[test]
 fn brokers_that_name_one_zookeeper_on_this_machine_are_one_cluster_that_survives_each_of_them() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
-    let shared = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
+    let shared = tempfile::tempdir().expect("a temporary directory");
     let zookeeper = free_ports(1)[0];
     let mut brokers: Vec<RunningBroker> =
         (0..3).map(|id| start(dir.path(), shared.path(), id, zookeeper)).collect();
     wait_until(|| quorum(&brokers[0]).0 == [0, 1, 2]);
     assert!(is_leader_of_a_tree(zookeeper));
-    // The first one, which had begun the quorum and had the port.
+    // Kill the first broker, which bootstrapped the quorum and holds the ZooKeeper port.
     drop(brokers.remove(0));
     wait_until(|| is_leader_of_a_tree(zookeeper));
     let created = crate::harness::brokerctl::try_brokerctl(

@@ -1,4 +1,4 @@
-//! Committed offsets belong to a topic id, not to a topic name.
+//! Tests that committed offsets belong to a topic id, not to a topic name.
 
 use protocol::ErrorCode;
 use protocol::messages::offset_commit::{

@@ -1,4 +1,5 @@
-//! Requests of clients before Kafka 2.1, which Kafka 4 does not take any more (KIP-896): message sets instead of batches, and what else was different.
+//! Tests of the request versions of clients before Kafka 2.1, which Kafka 4 has removed (KIP-896): message
+//! sets and other legacy behavior.
 
 use crate::client::Client;
 use crate::harness::{RunningBroker, wait_until};
@@ -26,7 +27,7 @@ const TIME_MS: i64 = 1_600_000_000_000;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// A message set of format v1 with these values, in a wrapper if there is a codec.
+/// Encodes `values` as a v1 message set, in a wrapper message if it is compressed.
 fn message_set(compression: Compression, values: &[&[u8]]) -> Vec<u8> {
     let message = |offset, value| Message {
         offset,
@@ -55,7 +56,7 @@ fn produce_request<'a>(records: &'a [u8]) -> ProduceRequest<'a> {
     ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: Few::one(topic), ..Default::default() }
 }
 
-/// Error and base offset.
+/// Returns the error and the base offset.
 fn outcome(response: &ProduceResponse<'_>) -> (ErrorCode, i64) {
     let row = &response.responses[0].partition_responses[0];
     (ErrorCode(row.error_code), row.base_offset)
@@ -81,7 +82,7 @@ fn fetch_request<'a>(offset: i64, max_wait_ms: i32) -> FetchRequest<'a> {
     FetchRequest { max_wait_ms, min_bytes: 1, topics: Few::one(topic), ..Default::default() }
 }
 
-/// Error, and the offsets and values that an old consumer sees.
+/// Returns the error, and the offsets and values in the down-converted response.
 fn fetch(client: &mut Client, version: i16, request: &FetchRequest<'_>) -> (ErrorCode, Vec<(i64, Vec<u8>)>) {
     client.call(request, version, |response| {
         let row = &response.responses[0].partitions[0];
@@ -93,16 +94,16 @@ fn fetch(client: &mut Client, version: i16, request: &FetchRequest<'_>) -> (Erro
 fn read(message_set: &[u8], magic: Magic) -> Vec<(i64, Vec<u8>)> {
     let mut seen = Vec::new();
     for message in messages(message_set) {
-        let message = message.expect("sound");
+        let message = message.expect("a valid message");
         assert_eq!(message.magic, magic);
         let value = message.value.expect("no value is null here");
         if message.compression == Compression::None {
             seen.push((message.offset, value.to_vec()));
             continue;
         }
-        let plain = decompress_bounded(message.compression, value, 1 << 30).expect("sound");
+        let plain = decompress_bounded(message.compression, value, 1 << 30).expect("valid compressed data");
         let inner = read(&plain, magic);
-        let base = if magic == Magic::V1 { message.offset - inner.last().expect("some").0 } else { 0 };
+        let base = if magic == Magic::V1 { message.offset - inner.last().expect("a non-empty wrapper").0 } else { 0 };
         seen.extend(inner.into_iter().map(|(offset, value)| (base + offset, value)));
     }
     seen
@@ -126,7 +127,7 @@ fn message_sets_are_appended_in_the_order_in_which_they_came_however_long_their_
             client.send_raw(&frame.concat());
         }
         for (place, base_offset) in [0, 2, 3, 5].into_iter().enumerate() {
-            let answer = client.receive_raw().expect("an answer");
+            let answer = client.receive_raw().expect("a response");
             let (id, response) = decode_response::<ProduceResponse<'_>>(&answer, 2).expect("decodable");
             assert_eq!(id, place as i32);
             assert_eq!(outcome(&response), (ErrorCode::NONE, 6 * round + base_offset));
@@ -157,11 +158,11 @@ fn what_cannot_be_converted_is_refused_and_nothing_else() {
         assert_eq!(produce(&mut client, version, &large), (ErrorCode::MESSAGE_TOO_LARGE, -1));
         assert_eq!(produce(&mut client, version, &good), (ErrorCode::NONE, before));
     }
-    assert_eq!(produce(&mut client, 3, &good), (ErrorCode::INVALID_RECORD, -1), "batches belong there");
+    assert_eq!(produce(&mut client, 3, &good), (ErrorCode::INVALID_RECORD, -1), "version 3 requires record batches");
     let zstd = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     produce_batch(&mut client, zstd, None, b"new");
     let (error, seen) = fetch(&mut client, 2, &fetch_request(1, 0));
-    assert_eq!((error, seen.len()), (ErrorCode::NONE, 2), "those in front of it");
+    assert_eq!((error, seen.len()), (ErrorCode::NONE, 2), "the records before the zstd batch");
     assert_eq!(fetch(&mut client, 2, &fetch_request(3, 0)).0, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE);
 }
 
@@ -226,12 +227,12 @@ fn an_old_consumer_behind_a_transaction_waits_for_records_and_not_for_markers() 
     let end = ListOffsetsRequest { replica_id: -1, ..list_offsets_request(LATEST, 1) };
     wait_until(|| client.call(&end, 1, |response| response.topics[0].partitions[0].offset == 2));
 
-    // The marker has offset 1: whoever asks from there is answered by what comes next.
+    // The marker has offset 1, so a fetch from there returns the next record.
     let mut consumer = Client::new(&broker);
     let frame = encode_request(1, Some("old"), &fetch_request(1, 60_000), 3).expect("encodable").concat();
     consumer.send_raw(&frame);
     produce_batch(&mut client, BatchOptions::default(), None, b"b");
-    let answer = consumer.receive_raw().expect("an answer");
+    let answer = consumer.receive_raw().expect("a response");
     let (_, response) =
         decode_response::<protocol::messages::fetch::FetchResponse<'_>>(&answer, 3).expect("decodable");
     let set = response.responses[0].partitions[0].records.as_ref().expect("never null");
@@ -260,7 +261,7 @@ fn offsets_and_configs_are_told_as_the_first_clients_read_them() {
     assert_eq!(offsets(LATEST, 10), [2, 0]);
     assert_eq!(offsets(EARLIEST, 1), [0]);
     assert_eq!(offsets(TIME_MS, 1), [0]);
-    assert_eq!(offsets(TIME_MS + 1, 1), [2], "nothing is as late");
+    assert_eq!(offsets(TIME_MS + 1, 1), [2], "no record is that recent");
 
     let coordinator = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
     wait_until(|| client.call(&coordinator, 0, |response| response.error_code == 0));

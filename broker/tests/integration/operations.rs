@@ -1,4 +1,5 @@
-//! What operators of a cluster see and do: metrics, `brokerctl cluster`, partitions that move, a broker that joins and one that leaves.
+//! Tests of cluster operations: metrics, `brokerctl cluster`, reassignments, and adding, removing and
+//! restoring nodes.
 
 use std::time::Instant;
 
@@ -7,7 +8,7 @@ use crate::harness::cluster::RunningCluster;
 use crate::harness::{METRICS_OF_A_CLUSTER, RunningBroker, has_metric, wait_until};
 use serde_json::Value;
 
-/// Quick enough for a test, slow enough for a loaded machine.
+/// The timeouts are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 7] = [
     "broker_session_timeout_ms=6000",
     "controller_quorum_election_timeout_ms=1000",
@@ -18,13 +19,13 @@ const SETTINGS: [&str; 7] = [
     "replica_slow_time_max_ms=10000",
 ];
 
-/// The sum of a metric over all nodes that run.
+/// The sum of a metric over all running nodes.
 fn total(cluster: &RunningCluster, name: &str) -> f64 {
     let nodes = cluster.running().into_iter();
     nodes.map(|id| cluster.node(id).metric(name)).sum()
 }
 
-/// The same over some nodes.
+/// The sum of a metric over the given nodes.
 fn total_of(cluster: &RunningCluster, nodes: &[usize], name: &str) -> f64 {
     nodes.iter().map(|id| cluster.node(*id).metric(name)).sum()
 }
@@ -49,7 +50,7 @@ fn the_loss_of_a_broker_shows_in_metrics_and_in_brokerctl_cluster() {
             && total(&cluster, "kafka_server_replicamanager_under_replicated_partitions") == 0.0
     });
     assert_eq!(total(&cluster, "kafka_controller_active_controller_count"), 1.0);
-    assert_eq!(total(&cluster, "kafka_controller_active_broker_count"), 9.0, "each of three sees three");
+    assert_eq!(total(&cluster, "kafka_controller_active_broker_count"), 9.0, "each of the three nodes counts three");
     assert_eq!(total(&cluster, "kafka_controller_global_partition_count"), 18.0);
     let (sent, stored) = (
         total(&cluster, "kafka_server_brokertopicmetrics_replicationbytesout_total"),
@@ -71,12 +72,12 @@ fn the_loss_of_a_broker_shows_in_metrics_and_in_brokerctl_cluster() {
     let members = shown["quorum"]["members"].as_array().expect("a list");
     assert!(members.iter().all(|member| member["voter"] == true) && members.len() == 3, "{shown}");
 
-    // Not the active controller: that is another story.
+    // Kill a node other than the active controller, to avoid a controller failover.
     let lost = usize::try_from(leader % 3 + 1).expect("small");
     cluster.kill(lost);
     wait_until(|| total(&cluster, "kafka_server_replicamanager_under_min_isr_partition_count") == 6.0);
     assert_eq!(total(&cluster, "kafka_server_replicamanager_under_replicated_partitions"), 6.0);
-    assert_eq!(total(&cluster, "kafka_controller_fenced_broker_count"), 2.0, "each of two sees one");
+    assert_eq!(total(&cluster, "kafka_controller_fenced_broker_count"), 2.0, "each of the two nodes counts one");
     assert_eq!(total(&cluster, "kafka_controller_offline_partitions_count"), 0.0);
     let other = cluster.running()[0];
     let shown = json(cluster.node(other), "cluster");
@@ -139,7 +140,7 @@ fn partitions_move_to_a_broker_that_joins_and_one_that_is_decommissioned_holds_n
     assert_eq!(read, (1..=1100).collect::<Vec<u32>>());
     assert_eq!(json(through, "group describe billing")["lag"], 700);
 
-    // The new one does not vote, so it can go for good.
+    // The new broker is not a voter, so it can be unregistered.
     let done = brokerctl(through, "broker decommission 4 --execute", "");
     assert!(done.contains("brokerctl broker unregister 4"), "{done}");
     assert_eq!(fourth.terminate(), Some(0));
@@ -163,7 +164,7 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     cluster.kill(2);
     cluster.wipe(3);
     cluster.launch(3);
-    // Its vote does not count.
+    // The wiped node's vote does not count.
     wait_until(|| cluster.log(1).contains("ignoring its votes"));
     wait_until(|| cluster.node(1).http_get("/health/ready").1.contains("no contact"));
     assert_eq!(cluster.node(1).metric("kafka_controller_active_controller_count"), 0.0);
@@ -180,7 +181,7 @@ fn a_voter_that_has_lost_its_disk_rejoins_once_the_others_have_a_majority() {
     });
 }
 
-/// Stops a voter that is not the leader, copies its data directory, runs it for a while, and puts the copy back.
+/// Rolls a quorum follower back to a backup that lacks later changes. Returns its id, and leaves it stopped.
 fn restore_a_follower(cluster: &mut RunningCluster, through: &RunningBroker) -> usize {
     brokerctl(through, "cluster --wait 60", "");
     let id = json(through, "cluster")["quorum"]["leader"].as_u64().unwrap() as usize % 3 + 1;
@@ -207,7 +208,7 @@ fn a_voter_that_is_restored_from_a_backup_rejoins_by_itself() {
         let broker = cluster.join(4, &[]);
         let id = restore_a_follower(&mut cluster, &broker);
         cluster.restart(id);
-        // Depending on which message reaches it first, it catches up as a voter or as an observer.
+        // The node catches up as a voter or as an observer, depending on which message reaches it first.
         wait_until(|| {
             cluster.node(id).metric("kafka_controller_global_topic_count") == 1.0
                 && cluster.node(id).http_get("/health/ready").0 == 200
@@ -300,10 +301,10 @@ fn a_fourth_node_takes_the_vote_of_one_that_leaves_be_it_the_active_controller()
     cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
     let fourth = cluster.join(4, &[]);
     wait_until(|| quorum(&fourth) == (vec![1, 2, 3], vec![4]));
-    assert_eq!(try_brokerctl(&fourth, "quorum add 9", "").expect_err("nobody").0, 4);
+    assert_eq!(try_brokerctl(&fourth, "quorum add 9", "").expect_err("no such node").0, 4);
     assert_eq!(brokerctl(&fourth, "quorum add 4", ""), "added node 4 as a voter of the metadata quorum\n");
     assert_eq!(quorum(&fourth), (vec![1, 2, 3, 4], vec![]));
-    let leader = json(&fourth, "cluster")["quorum"]["leader"].as_i64().expect("there is one");
+    let leader = json(&fourth, "cluster")["quorum"]["leader"].as_i64().expect("a quorum leader");
     brokerctl(&fourth, &format!("quorum remove {leader}"), "");
     let (voters, observers) = quorum(&fourth);
     assert!(
@@ -312,19 +313,19 @@ fn a_fourth_node_takes_the_vote_of_one_that_leaves_be_it_the_active_controller()
     );
     let (code, message) = try_brokerctl(&fourth, &format!("quorum remove {leader}"), "").expect_err("gone");
     assert!(code == 1 && message.contains("VOTER_NOT_FOUND"), "{message}");
-    // It follows on, and serves.
+    // The removed voter keeps replicating the metadata and serving clients.
     brokerctl(&fourth, "topic create after --partitions 4", "");
     let former = cluster.node(usize::try_from(leader).expect("small"));
     wait_until(|| try_brokerctl(former, "topic describe after", "").is_ok());
 }
 
-/// Whether replicas of the topic are being moved.
+/// Whether the topic has a reassignment in progress.
 fn is_moving(broker: &RunningBroker, topic: &str) -> bool {
     let moving = json(broker, "partition list");
     moving.as_array().expect("a list").iter().any(|row| row["topic"] == topic)
 }
 
-/// What somebody has set on a topic or broker.
+/// Returns a config of `resource` (such as `broker 3`), or `None` if it has its default value.
 fn was_set(broker: &RunningBroker, whose: &str, setting: &str) -> Option<String> {
     let entries = json(broker, &format!("config get {whose} {setting}"));
     let entry = &entries.as_array().expect("a list")[0];
@@ -349,7 +350,7 @@ fn a_partition_with_fewer_replicas_than_the_minimum_isr_takes_writes_while_it_is
 #[test]
 fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on() {
     const RATE: u64 = 10_000;
-    /// A batch or two before there is anything to wait for, and the other topic.
+    /// Allows for a batch or two before the throttle takes effect, and for the other topic.
     const SLACK: u64 = 700_000;
     let cluster = RunningCluster::start(3, &SETTINGS);
     cluster.wait_everywhere(|broker| json(broker, "cluster")["brokers"].as_array().map(Vec::len) == Some(3));
@@ -362,7 +363,7 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     brokerctl(through, "produce orders", &line.repeat(2_000));
     brokerctl(through, "partition move quick --to 2,3", "");
 
-    // The follower's rate alone.
+    // Throttle only the follower.
     brokerctl(through, &format!("config set broker 3 follower.replication.throttled.rate={RATE}"), "");
     brokerctl(through, "config set topic orders follower.replication.throttled.replicas=0:3", "");
     assert_eq!(was_set(through, "broker 3", "follower.replication.throttled.rate"), Some(RATE.to_string()));
@@ -371,7 +372,7 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     let (before, began) = (received(), Instant::now());
     brokerctl(through, "partition move orders --to 2,3 --no-wait", "");
     for round in 0..20 {
-        // These are answered when the follower has them.
+        // These produce requests complete only when the follower has the records.
         brokerctl(through, "produce quick", &numbers(round * 10 + 1..=round * 10 + 10));
         let (bytes, allowed) = (received() - before, RATE * (began.elapsed().as_secs() + 1) + SLACK);
         assert!(bytes <= allowed, "{bytes} bytes, {allowed} are allowed");
@@ -383,7 +384,7 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     assert!(received() - before > 2_000_000);
     brokerctl(through, "config unset topic orders follower.replication.throttled.replicas", "");
 
-    // Both ends, as a move sets them.
+    // `--throttle` throttles both the leader and the follower.
     brokerctl(through, "partition move orders --to 2", "");
     brokerctl(through, &format!("partition move orders --to 2,3 --no-wait --throttle {RATE}"), "");
     let listed =
@@ -406,7 +407,7 @@ fn a_throttled_follower_gets_no_more_than_its_rate_while_other_partitions_go_on(
     wait_until(|| !is_moving(through, "orders"));
     assert_eq!(brokerctl(through, "partition unthrottle", ""), "No throttles are set.\n");
 
-    // Nothing of it is left behind a move that was waited for.
+    // A move that waits for completion removes its throttles.
     brokerctl(through, "partition move orders --to 2", "");
     let moved = brokerctl(through, "partition move orders --to 3,2 --throttle 100000000", "");
     assert_eq!(moved, "orders-0 reassigned to 3,2\n");

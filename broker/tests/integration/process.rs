@@ -1,4 +1,4 @@
-//! The real binary, as an operator and as strangers on the network meet it.
+//! Tests of the broker process: startup errors, ports, resource limits, shutdown and invalid connections.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,7 +16,7 @@ use protocol::wire::{Few, Records};
 
 #[test]
 fn cores_that_the_machine_lacks_are_refused_with_one_paragraph() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let output = broker_command(dir.path()).args(["--cores", "0,1000-1007"]).output().expect("it runs");
     let text = String::from_utf8(output.stderr).expect("text");
     assert_eq!(output.status.code(), Some(1));
@@ -26,7 +26,7 @@ fn cores_that_the_machine_lacks_are_refused_with_one_paragraph() {
 
 #[test]
 fn a_mistyped_setting_is_refused_with_the_nearest_name() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let output =
         broker_command(dir.path()).args(["--check", "--set", "num.partitons=3"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
@@ -37,7 +37,7 @@ fn a_mistyped_setting_is_refused_with_the_nearest_name() {
 #[test]
 fn a_port_that_another_broker_uses_is_refused() {
     let first = RunningBroker::start(&[]);
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new(env!("CARGO_BIN_EXE_broker"))
         .args(["--listen", &first.kafka.to_string(), "--admin", "127.0.0.1:0", "--data-dir"])
         .arg(dir.path())
@@ -53,7 +53,7 @@ fn a_port_that_another_broker_uses_is_refused() {
 fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
     let free = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
     for setting in ["listen", "admin"] {
-        let dirs = [(); 2].map(|()| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder"));
+        let dirs = [(); 2].map(|()| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory"));
         let start = |dir: &tempfile::TempDir| {
             let mut command = broker_command(dir.path());
             command
@@ -65,16 +65,16 @@ fn of_two_brokers_that_are_started_at_once_on_one_port_one_is_refused() {
         let mut brokers = dirs.each_ref().map(start);
         let mut refused = None;
         wait_until(|| {
-            refused = brokers.iter_mut().position(|broker| broker.try_wait().expect("asked").is_some());
+            refused = brokers.iter_mut().position(|broker| broker.try_wait().expect("the process status").is_some());
             refused.is_some()
         });
-        let refused = refused.expect("one has ended");
+        let refused = refused.expect("one broker has exited");
         let is_ready = |index: usize| dirs[index].path().join("ready.json").exists();
         wait_until(|| is_ready(1 - refused));
         assert!(!is_ready(refused));
         let [first, second] = brokers;
         let (ended, mut running) = if refused == 0 { (first, second) } else { (second, first) };
-        let output = ended.wait_with_output().expect("it has ended");
+        let output = ended.wait_with_output().expect("the process has exited");
         let text = String::from_utf8(output.stderr).expect("text");
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains("another process is using the port"), "{text}");
@@ -88,7 +88,7 @@ fn a_broker_that_was_killed_or_stopped_is_started_again_on_its_ports() {
     let broker = RunningBroker::start(&[]);
     let ports = [format!("listen={}", broker.kafka), format!("admin={}", broker.admin)];
     let flags = ["--set", &ports[0], "--set", &ports[1]];
-    // Its connections are what the kernel remembers.
+    // These connections linger in the kernel after the broker exits, and must not prevent the next bind.
     let clients: Vec<TcpStream> =
         (0..20).map(|_| TcpStream::connect(broker.kafka).expect("connected")).collect();
     assert_eq!(broker.http_get("/health/ready").0, 200);
@@ -107,7 +107,7 @@ fn a_broker_that_was_killed_or_stopped_is_started_again_on_its_ports() {
 
 #[test]
 fn limits_that_a_broker_cannot_work_with_are_told_at_the_start() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     for (limit, told) in [("-n 64", "the open file limit is 64"), ("-f 1000", "the file size limit is")] {
         let output = with_limit(&broker_command(dir.path()), limit).output().expect("it runs");
         let text = String::from_utf8(output.stderr).expect("text");
@@ -120,10 +120,10 @@ fn limits_that_a_broker_cannot_work_with_are_told_at_the_start() {
 fn idle_connections_do_not_take_the_files_that_data_needs() {
     const PARTITIONS: i32 = 60;
     const IDLE_CONNECTIONS: usize = 800;
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let log_name = dir.path().join("log");
     let mut command = broker_command(dir.path());
-    // A small journal, so that segments have to be written all the time.
+    // A small journal forces frequent segment writes.
     command.args(["--set", "journal_file_bytes=4M", "--set", "journal_files_max=4"]);
     let log = std::fs::File::create(&log_name).expect("a file for the log");
     let mut broker = RunningBroker::launch(with_limit(&command, "-n 512").stderr(log), dir.path());
@@ -139,7 +139,7 @@ fn idle_connections_do_not_take_the_files_that_data_needs() {
     let error = producer.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
     assert_eq!(error, ErrorCode::NONE);
 
-    let connect = || TcpStream::connect(broker.kafka).expect("taken by the kernel");
+    let connect = || TcpStream::connect(broker.kafka).expect("accepted by the kernel");
     let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS).map(|_| connect()).collect();
     let metric = |name: &str| broker.metric(&format!("kafka_server_socket_server_metrics_{name}"));
     wait_until(|| {
@@ -187,7 +187,7 @@ fn idle_connections_do_not_take_the_files_that_data_needs() {
 
 #[test]
 fn variables_of_a_service_that_is_called_broker_do_not_hinder_a_start() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = broker_command(dir.path());
     command.arg("--check").env("BROKER_SERVICE_PORT_KAFKA", "9092").env("BROKER_PORT", "tcp://10.0.0.1:9092");
     let output = command.output().expect("it runs");
@@ -239,7 +239,7 @@ fn strangers_that_speak_no_kafka_are_sent_away_and_the_broker_stays() {
     let (_, metrics) = broker.http_get("/metrics");
     let garbage: f64 =
         crate::harness::sum_of(&metrics, "kafka_server_socket_server_metrics_connection_garbage_total");
-    assert_eq!(garbage, 4.0, "the unknown request type was refused by its handler\n{metrics}");
+    assert_eq!(garbage, 4.0, "the unknown request type was rejected by its handler\n{metrics}");
     assert_eq!(broker.terminate(), Some(0));
 }
 
@@ -254,7 +254,7 @@ fn silent_connections_hold_next_to_no_memory() {
     crate::harness::wait_until(|| broker.metric(name) == CONNECTIONS as f64);
     let each = broker.resident_bytes().saturating_sub(before) / CONNECTIONS as u64;
     println!("{each} bytes for each silent connection");
-    assert!(each < 16 * 1024, "{each} bytes for each silent connection");
+    assert!(each < 16 * 1024, "{each} bytes per idle connection");
     drop(silent);
     crate::harness::wait_until(|| broker.metric(name) == 0.0);
     broker.terminate();

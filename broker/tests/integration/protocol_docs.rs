@@ -1,4 +1,4 @@
-//! `docs/protocol.md` lists exactly the requests that are served.
+//! Tests that `docs/protocol.md` lists exactly the supported requests and their required permissions.
 
 use broker_server::api::Served;
 use broker_server::api::table::SERVED;
@@ -34,7 +34,7 @@ fn the_documentation_of_the_protocol_lists_what_is_served() {
     assert_eq!(rows(&text), served);
 }
 
-/// `TransactionalId Write` as the documentation says it.
+/// Formats the permissions that a request requires as in the documentation.
 fn told(served: &Served) -> String {
     let mut by_resource: Vec<(&str, Vec<&str>)> = Vec::new();
     for right in served.needs {

@@ -1,4 +1,4 @@
-//! Queues through `brokerctl` and the HTTP API.
+//! Tests of share groups through `brokerctl` and the HTTP API.
 
 use std::io::{BufWriter, empty};
 
@@ -14,7 +14,7 @@ use crate::harness::http::{delete, get, post};
 use crate::harness::{RunningBroker, wait_until};
 use crate::transactions::producer::{Producer, Protocol, ends};
 
-/// Topic `t` with `input`, and share group `g` at its start.
+/// Starts a broker with `input` in topic `t`, and share group `g` at the earliest offset.
 fn start(input: &str) -> RunningBroker {
     let broker = RunningBroker::start(&["--set", "offsets.topic.num.partitions=1"]);
     ctl(&broker, "topic create t --partitions 1");
@@ -32,7 +32,7 @@ fn assert_fails(broker: &RunningBroker, line: &str, exit_code: u8, text: &str) {
     assert!(error.0 == exit_code && error.1.contains(text), "{line}: {error:?}");
 }
 
-/// Offsets with their delivery counts.
+/// Consumes as share group `g`, and returns the offset and delivery count of each record.
 fn deliveries(broker: &RunningBroker, options: &str) -> Value {
     let lines = ctl(broker, &format!("--json consume t --share g{options}"));
     let records = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -145,7 +145,7 @@ fn a_dead_letter_whose_record_is_gone_is_reported_and_not_sent() {
     let broker = start("a\nb\n");
     reject_all(&broker, false);
     ctl(&broker, "records delete t --before 1 --execute");
-    // Kafka's dead letters without a copy have no mark.
+    // Kafka writes no header to mark a dead letter that lacks a copy of its record.
     for (topic, offset) in [("t", "1"), ("t", "0"), ("t", "99"), ("t", "x"), ("gone", "0")] {
         let headers = [("group", "g"), ("topic", topic), ("partition", "0"), ("offset", offset)];
         let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), value));
@@ -160,7 +160,8 @@ fn a_dead_letter_whose_record_is_gone_is_reported_and_not_sent() {
     assert_eq!(ctl(&broker, "consume t --from 2"), "b\nb\n");
 }
 
-/// Appends `plain`, `aborted`, a marker, `committed`, a marker and `open`. Returns the producer of the open transaction.
+/// Appends `plain`, `aborted`, a marker, `committed`, a marker and `open`. Returns the producer of the open
+/// transaction.
 fn start_with_transactions() -> (RunningBroker, Client, Producer) {
     let broker = start("plain\n");
     let mut client = Client::new(&broker);
@@ -198,7 +199,7 @@ fn a_redrive_skips_aborted_records_and_stops_at_an_open_transaction() {
     for (copies, is_commit) in [(true, false), (false, true)] {
         let (broker, mut client, mut producer) = start_with_transactions();
         enable_dead_letters(&broker, copies);
-        // Kafka and release 0.3.0 write dead letters for all of them.
+        // Kafka and release 0.3.0 write dead letters for aborted and uncommitted records too.
         for (offset, value) in [("0", "plain"), ("1", "aborted"), ("3", "committed"), ("5", "open")] {
             let headers = [("group", "g"), ("topic", "t"), ("partition", "0"), ("offset", offset)];
             let headers = headers.map(|(name, value)| (format!("__dlq.errors.{name}"), value));

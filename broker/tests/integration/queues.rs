@@ -1,4 +1,4 @@
-//! Share groups: sessions, several shards, restarts, dead letters, group configs and permissions.
+//! Tests of share groups: sessions, several shards, restarts, dead letters, group configs and permissions.
 
 use coord::security::{Operation, ResourceType};
 use coord::share::AckType::{self, Accept, Reject, Release};
@@ -51,7 +51,7 @@ fn configure(broker: &RunningBroker, resource_type: i8, name: &str, configs: &[(
     assert_eq!(Client::new(broker).call(&request, 1, |response| response.responses[0].error_code), 0);
 }
 
-/// One batch, whose timestamps are in 1970.
+/// Produces one batch, whose timestamps are in 1970.
 fn produce(broker: &RunningBroker, index: i32, values: &[&str]) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     values.iter().for_each(|value| {
@@ -161,7 +161,7 @@ impl Member {
         self.client.call(&request, 1, |response| response.error_code)
     }
 
-    /// Offsets with their delivery counts, or the first error.
+    /// Sends a ShareFetch. Returns the acquired offsets with their delivery counts, or the first error.
     fn poll(&mut self, max_records: i32, max_wait_ms: i32) -> Result<Vec<(i64, i16)>, ErrorCode> {
         self.epoch += 1;
         let partitions = (0..self.partitions)
@@ -192,12 +192,12 @@ impl Member {
         })
     }
 
-    /// Fails by the client's timeout unless the broker wakes the fetch.
+    /// Waits for records. Panics on the client's read timeout unless the broker wakes the fetch.
     fn fetch(&mut self, max_records: i32) -> Vec<(i64, i16)> {
         self.poll(max_records, i32::MAX).unwrap()
     }
 
-    /// On another connection, as franz-go does.
+    /// Sends a ShareAcknowledge on a separate connection, as franz-go does.
     fn acknowledge(&mut self, broker: &RunningBroker, first_offset: i64, types: &[AckType]) {
         use share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
         self.epoch += 1;
@@ -382,7 +382,7 @@ fn locks_outlast_the_idle_timeout_of_connections() {
     let mut member = Member::join(&broker, "a");
     member.fetch(1);
     let mut idle = std::net::TcpStream::connect(broker.kafka).unwrap();
-    assert_eq!(std::io::Read::read(&mut idle, &mut [0]).unwrap(), 0, "a younger connection is closed");
+    assert_eq!(std::io::Read::read(&mut idle, &mut [0]).unwrap(), 0, "a newer connection is closed");
     member.acknowledge(&broker, 0, &[Accept]);
 }
 

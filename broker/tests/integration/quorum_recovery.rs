@@ -1,4 +1,4 @@
-//! Changes of the metadata quorum that need no majority: recovery from one node, and growth from a standalone node.
+//! Tests of quorum changes that need no majority: recovery from one node, and growth from a standalone node.
 
 use std::path::Path;
 use std::process::Command;
@@ -119,7 +119,7 @@ fn nodes_with_partitions_and_no_metadata_never_found_a_cluster() {
 fn a_voter_without_its_identity_rejoins_whoever_wins_the_election() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
-    // Node 2 falls behind, so that only node 1 can be elected by these two.
+    // Node 2 falls behind, so that node 1 wins an election between the two.
     cluster.kill(2);
     wait_until(|| try_brokerctl(cluster.node(1), "topic create t --replication-factor 1", "").is_ok());
     [1, 3].into_iter().for_each(|id| cluster.kill(id));
@@ -172,7 +172,7 @@ fn a_standalone_node_serves_its_partitions_after_a_recovery() {
     assert_eq!(brokerctl(&RunningBroker::start_in(dir, &["--node-id=1"]), "consume t", ""), "kept\n");
 }
 
-/// Three voters, of which none runs yet.
+/// The configuration of a quorum of three voters, which the test starts individually.
 struct Voters {
     list: String,
     home: tempfile::TempDir,

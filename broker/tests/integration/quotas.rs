@@ -1,4 +1,5 @@
-//! `controller_mutation_rate` and `request_percentage`, on a standalone broker and on one that forwards to a controller.
+//! Tests of `controller_mutation_rate` and `request_percentage`, on a standalone broker and on one that
+//! forwards to a controller.
 
 use protocol::messages::create_partitions::CreatePartitionsTopic;
 use protocol::messages::create_topics::CreatableTopic;
@@ -25,7 +26,8 @@ fn on_each_broker(test: impl Fn(&RunningBroker)) {
     test(&broker);
 }
 
-/// The errors in the order of the topics' names, and the throttle time. A throttled connection is paused, so each request has its own.
+/// Creates topics, and returns the errors sorted by topic name and the throttle time. Uses a new connection,
+/// because a throttled one is paused.
 fn create(broker: &RunningBroker, version: i16, topics: &[(&str, i32)]) -> (Vec<ErrorCode>, i32) {
     let topics = topics.iter().map(|(name, partitions)| CreatableTopic {
         name: (*name).into(),
@@ -55,7 +57,7 @@ fn the_mutation_quota_is_checked_for_each_topic_that_is_created() {
         assert!((489_000..=489_001).contains(&throttle_time_ms), "{throttle_time_ms}");
         assert_eq!(create(broker, 7, &[("a", 1), ("b", 1)]).0, [ErrorCode::TOPIC_ALREADY_EXISTS, THROTTLED]);
         assert_eq!(topic_count(broker), 1);
-        // Older clients do not know the error: they are only throttled.
+        // Older versions lack the error code, so their requests succeed and are only throttled.
         let (errors, throttle_time_ms) = create(broker, 5, &[("b", 1), ("c", 1)]);
         assert!(errors == [OK, OK] && throttle_time_ms > 0, "{errors:?} {throttle_time_ms}");
     });
@@ -123,7 +125,7 @@ fn the_mutation_quota_limits_topics_that_are_created_automatically() {
 /// Repeats the request on a new connection until its response reports a throttle time.
 fn expect_throttle<'a, Q: Request<'a>>(broker: &RunningBroker, request: &Q, version: i16) {
     let mut client = Client::new(broker);
-    // The time of a request is charged with the next one.
+    // A request's processing time is charged when the next request arrives.
     let mut throttle_times =
         (0..10).map(|_| client.call(request, version, |response| response.throttle_time_ms()));
     assert_eq!(throttle_times.find(|ms| *ms > 0), Some(1_000), "{}", Q::NAME);
@@ -140,7 +142,7 @@ fn a_client_over_its_request_quota_is_told_the_throttle_time() {
         expect_throttle(broker, &HeartbeatRequest::default(), 4);
         expect_throttle(broker, &CreateTopicsRequest::default(), 7);
         expect_throttle(broker, &ListPartitionReassignmentsRequest::default(), 0);
-        // A version without the field is answered all the same.
+        // A version without the throttle time field still gets a response.
         Client::new(broker)
             .call(&MetadataRequest::default(), 1, |response| assert_eq!(response.brokers.len(), 1));
     });

@@ -1,4 +1,4 @@
-//! Records as producers and consumers see them: written, acknowledged, read back byte for byte, also after kill -9.
+//! Tests of Produce, Fetch and ListOffsets on a single broker, including durability across kill -9.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const NO_SESSION: i32 = -1;
 
-/// A batch of records with these values; the first sequence number makes it idempotent.
+/// Builds a batch of `values`, which is idempotent if it has a base `sequence`.
 fn batch(values: &[&str], sequence: Option<i32>) -> Vec<u8> {
     let options = match sequence {
         None => BatchOptions::default(),
@@ -49,7 +49,7 @@ fn produce_request<'a>(acks: i16, batches: &'a [(i32, Vec<u8>)]) -> ProduceReque
     ProduceRequest { acks, timeout_ms: 30_000, topic_data: Few::one(topic), ..Default::default() }
 }
 
-/// (partition, error, base offset) of each batch.
+/// Produces with acks=all, and returns the (partition, error, base offset) of each batch.
 fn produce(client: &mut Client, batches: &[(i32, Vec<u8>)]) -> Vec<(i32, ErrorCode, i64)> {
     client.call(&produce_request(-1, batches), PRODUCE_VERSION, |response| {
         let rows = &response.responses[0].partition_responses;
@@ -74,7 +74,7 @@ fn fetch_request<'a>(from: &[(i32, i64)], max_wait_ms: i32, min_bytes: i32) -> F
     }
 }
 
-/// What one partition's row of a fetch says.
+/// One partition of a Fetch response.
 #[derive(Debug, PartialEq, Eq)]
 struct Row {
     partition: i32,
@@ -100,7 +100,7 @@ fn fetch_from_start(client: &mut Client, partition: i32) -> Row {
     fetch(client, &fetch_request(&[(partition, 0)], 0, 0)).remove(0)
 }
 
-/// The stored batch without what the broker writes into it: base offset and leader epoch.
+/// Returns the stored batch with the broker-assigned fields, base offset and leader epoch, reset.
 fn as_sent(batch: &BatchView<'_>) -> Vec<u8> {
     let mut bytes = batch.bytes().to_vec();
     bytes[..8].fill(0);
@@ -122,7 +122,7 @@ fn what_is_acknowledged_comes_back_byte_for_byte_from_every_partition_also_after
         for (partition, sent) in &sent {
             let row = fetch_from_start(client, *partition);
             assert_eq!((row.error, row.high_watermark), (ErrorCode::NONE, 9));
-            let batches: Vec<_> = iter_batches(&row.records).map(|batch| batch.expect("whole")).collect();
+            let batches: Vec<_> = iter_batches(&row.records).map(|batch| batch.expect("a complete batch")).collect();
             assert_eq!(batches.iter().map(BatchView::base_offset).collect::<Vec<_>>(), [0, 3, 6]);
             assert!(batches.iter().all(|batch| as_sent(batch) == *sent));
         }
@@ -130,7 +130,7 @@ fn what_is_acknowledged_comes_back_byte_for_byte_from_every_partition_also_after
     check(&mut client);
     let broker = RunningBroker::start_in(broker.kill(), &["--cores", "0-1"]);
     check(&mut Client::new(&broker));
-    // Another number of shards finds the same.
+    // The data survives a restart with a different number of shards.
     let broker = RunningBroker::start_in(broker.kill(), &["--cores", "0"]);
     let mut client = Client::new(&broker);
     check(&mut client);
@@ -151,7 +151,7 @@ fn an_idempotent_batch_that_is_sent_again_is_there_once_also_across_kill_9() {
     let second = [(0, batch(&["c"], Some(2)))];
     assert_eq!(produce(&mut client, &first), [(0, ErrorCode::NONE, 0)]);
     assert_eq!(produce(&mut client, &second), [(0, ErrorCode::NONE, 2)]);
-    assert_eq!(produce(&mut client, &first), [(0, ErrorCode::NONE, 0)], "its first offset");
+    assert_eq!(produce(&mut client, &first), [(0, ErrorCode::NONE, 0)], "the original offset");
     let broker = RunningBroker::start_in(broker.kill(), &["--cores", "0"]);
     let mut client = Client::new(&broker);
     assert_eq!(produce(&mut client, &second), [(0, ErrorCode::NONE, 2)]);
@@ -210,7 +210,7 @@ fn a_fetch_waits_for_records_of_any_shard_and_is_woken_by_the_append() {
             let rows = fetch(&mut consumer, &fetch_request(&from, i32::MAX, 1));
             let _ = answer.send(rows);
         });
-        assert!(answered.try_recv().is_err(), "nothing is there yet");
+        assert!(answered.try_recv().is_err(), "the fetch is still waiting");
         assert_eq!(produce(&mut producer, &[(partition, batch(&["now"], None))])[0].1, ErrorCode::NONE);
         let rows = answered.recv_timeout(DEADLINE).expect("woken");
         let with_records: Vec<_> =
@@ -233,7 +233,7 @@ fn a_fetch_waits_until_there_is_as_much_as_it_asks_for() {
         let _ = answer.send(fetch(&mut consumer, &fetch_request(&from, i32::MAX, min_bytes)));
     });
     for n in 0..6 {
-        assert!(answered.try_recv().is_err(), "answered with {n} of 6 batches");
+        assert!(answered.try_recv().is_err(), "responded with {n} of 6 batches");
         assert_eq!(produce(&mut producer, &[(n % 4, one.clone())])[0].1, ErrorCode::NONE);
     }
     let rows = answered.recv_timeout(DEADLINE).expect("woken");
@@ -261,7 +261,7 @@ fn a_stop_does_not_wait_for_a_fetch_that_waits() {
     });
     wait_until(|| broker.metric("broker_requests_in_flight") >= 1.0);
     assert_eq!(broker.terminate(), Some(0));
-    assert_eq!(waiting.join().expect("answered"), 4);
+    assert_eq!(waiting.join().expect("a response"), 4);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn acks_0_gets_no_answer_and_an_error_costs_the_connection() {
         let request = produce_request(0, batches);
         protocol::frame::encode_request(1, None, &request, PRODUCE_VERSION).expect("encodable").concat()
     };
-    // The next answer on the connection is the fetch's.
+    // With acks=0, the next response on the connection is that of the fetch.
     client.send_raw(&frame(&[(0, batch(&["quiet"], None))]));
     wait_until(|| fetch_from_start(&mut client, 0).high_watermark == 1);
     assert_eq!(client.call_raw(&frame(&[(5, batch(&["nowhere"], None))])), None);
@@ -330,7 +330,7 @@ fn a_batch_that_the_topics_codec_makes_too_large_is_refused_and_not_stored() {
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[("compression.type", "uncompressed")]);
     let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
-    // Both are small when they are sent.
+    // Both batches are small on the wire.
     for (value_bytes, expected) in [(2 << 20, ErrorCode::MESSAGE_TOO_LARGE), (1 << 20, ErrorCode::NONE)] {
         let mut builder = BatchBuilder::new(options.clone());
         builder.append(1_000, None, Some(&vec![7; value_bytes - 100]), &[]);
@@ -358,7 +358,7 @@ fn a_transactional_batch_without_a_transactional_id_is_refused_with_the_whole_re
     let batches = [(0, batch(&["plain"], None)), (1, builder.build().expect("small").to_vec())];
     let refused = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
     assert_eq!(produce(&mut client, &batches), [(0, refused, -1), (1, refused, -1)]);
-    // Whoever wants no answer gets none.
+    // With acks=0, the broker closes the connection without a response.
     let frame = encode_request(1, None, &produce_request(0, &batches), PRODUCE_VERSION).expect("encodable");
     assert_eq!(Client::new(&broker).call_raw(&frame.concat()), None);
     for partition in 0..2 {
@@ -384,7 +384,7 @@ fn a_thousand_requests_sent_at_once_are_answered_in_order() {
     client.send_raw(&frames);
     let began = Instant::now();
     for n in 0..1000 {
-        let answer = client.receive_raw().expect("an answer");
+        let answer = client.receive_raw().expect("a response");
         assert_eq!(i32::from_be_bytes(answer[..4].try_into().unwrap()), n);
         assert!(began.elapsed() < DEADLINE + Duration::from_secs(1));
     }
@@ -392,7 +392,7 @@ fn a_thousand_requests_sent_at_once_are_answered_in_order() {
         let row = fetch_from_start(&mut client, partition);
         let values: Vec<String> = iter_batches(&row.records)
             .flat_map(|stored| {
-                let stored = stored.expect("whole");
+                let stored = stored.expect("a complete batch");
                 let payload = stored.payload().to_vec();
                 let records = protocol::records::RecordIter::new(&stored, &payload);
                 records

@@ -1,4 +1,5 @@
-//! Files of a stopped broker are damaged. Nothing wrong is served, and the cluster repairs what any replica still has.
+//! Tests that damage the files of stopped brokers. Corrupt data is never served, and the cluster repairs
+//! whatever any replica still has.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -16,7 +17,7 @@ const SETTINGS: [&str; 5] = [
     "log_scrub_bytes_per_second=100M",
 ];
 
-/// Enough for several segments.
+/// Enough records for several segments, one per line.
 fn records() -> String {
     (0..200).map(|number| format!("{number:03}{}\n", "v".repeat(20_000))).collect()
 }
@@ -50,7 +51,7 @@ fn wait_until_intact(broker: &RunningBroker) {
     });
 }
 
-/// Makes each replica the leader in turn, and reads it.
+/// Elects each replica as the leader, and checks that it serves `expected`.
 fn check_every_replica(cluster: &RunningCluster, topic: &str, expected: &str) {
     for (leader, order) in [(1, "1,2,3"), (2, "2,3,1"), (3, "3,1,2")] {
         let broker = cluster.node(leader);
@@ -177,7 +178,7 @@ fn a_single_broker_names_the_lost_offsets_and_salvages_the_rest() {
     flip(&files(&log, ".log")[0]);
     let broker = RunningBroker::start_in(dir, &[]);
     assert_eq!(try_brokerctl(&broker, "log verify t", "").unwrap_err().0, 1);
-    // At once, while the broker is still salvaging the segment.
+    // Request the plan immediately, while the broker is still salvaging the segment.
     let plan = brokerctl(&broker, "log repair", "");
     assert!(plan.contains("offsets 10 to 19 are missing") && plan.contains("No changes were made"), "{plan}");
     assert_eq!(json(&broker, "cluster")["damaged_replicas"][0]["ranges"][0]["kind"], "missing");

@@ -1,4 +1,5 @@
-//! Three brokers that hold the same partitions: what was acknowledged survives the loss of one of them, and groups go on.
+//! Tests of replication on three brokers: acknowledged records and committed offsets survive the loss of one
+//! broker.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::client::Client;
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, wait_until};
 
-/// Quick enough for a test, slow enough for a loaded machine.
+/// The timeouts are short enough for a test and long enough for a loaded machine.
 const SETTINGS: [&str; 7] = [
     "broker_session_timeout_ms=6000",
     "controller_quorum_election_timeout_ms=1000",
@@ -33,7 +34,7 @@ const SETTINGS: [&str; 7] = [
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 3;
 const PRODUCE_VERSION: i16 = 9;
-/// As many requests as an idempotent producer has under way.
+/// The in-flight request limit of an idempotent producer.
 const WINDOW: usize = 5;
 
 fn create_topic(broker: &RunningBroker) {
@@ -54,7 +55,7 @@ fn create_topic(broker: &RunningBroker) {
     assert_eq!(error, ErrorCode::NONE);
 }
 
-/// Leader and in-sync replicas of each partition, as a broker tells them.
+/// Returns the leader and ISR of each partition from a broker's Metadata response.
 fn partitions(broker: &RunningBroker) -> BTreeMap<i32, (i32, Vec<i32>)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     Client::new(broker).call(&request, 12, |response| {
@@ -89,7 +90,7 @@ fn batch(partition: i32, sequence: i32) -> Vec<u8> {
     builder.build().expect("small").to_vec()
 }
 
-/// A request that wants a batch in all in-sync replicas.
+/// Encodes a Produce request with acks=all.
 fn produce(partition: i32, records: &[u8], correlation_id: i32, timeout_ms: i32) -> Vec<u8> {
     let data = PartitionProduceData {
         index: partition,
@@ -101,11 +102,11 @@ fn produce(partition: i32, records: &[u8], correlation_id: i32, timeout_ms: i32)
     encode_request(correlation_id, Some("test"), &request, PRODUCE_VERSION).expect("encodable").concat()
 }
 
-/// An idempotent producer of one partition that has several requests under way, and sends again what was not answered.
+/// An idempotent producer for one partition that pipelines requests and retries unacknowledged ones.
 struct Producer {
     partition: i32,
     client: Option<(i32, Client)>,
-    /// Everything below was acknowledged.
+    /// All sequence numbers below this one are acknowledged.
     acknowledged: i32,
     under_way: usize,
 }
@@ -118,19 +119,19 @@ impl Producer {
     fn send(&mut self, sequence: i32) {
         let frame = produce(self.partition, &batch(self.partition, sequence), sequence, 10_000);
         let (_, client) = self.client.as_mut().expect("connected");
-        // That a connection is gone shows when its answers are missed.
+        // A closed connection is detected when the response is read.
         client.try_send_raw(&frame);
         self.under_way += 1;
     }
 
-    /// Sends as much as may be under way.
+    /// Sends requests until `MAX_IN_FLIGHT` are in flight.
     fn fill(&mut self) {
         while self.under_way < WINDOW {
             self.send(self.acknowledged + self.under_way as i32);
         }
     }
 
-    /// Takes one answer; false if everything that is under way has to be sent again.
+    /// Reads one response. Returns false if all in-flight requests must be retried.
     fn hear(&mut self) -> bool {
         let (_, client) = self.client.as_mut().expect("connected");
         let Some(answer) = client.receive_raw() else { return false };
@@ -148,7 +149,7 @@ impl Producer {
         }
     }
 
-    /// Produces until `acknowledged` batches are, whatever happens to leaders.
+    /// Produces until `acknowledged` batches are acknowledged, following leader changes.
     fn produce_until(&mut self, cluster: &RunningCluster, acknowledged: i32) {
         while self.acknowledged < acknowledged {
             if self.client.is_none() {
@@ -217,7 +218,7 @@ fn what_was_acknowledged_survives_kill_9_of_leaders_and_the_killed_broker_comes_
     let mut producers: Vec<Producer> = (0..PARTITIONS).map(Producer::new).collect();
     for producer in &mut producers {
         producer.produce_until(&cluster, 50);
-        // What is under way when the leader dies may be there or not.
+        // Requests that are in flight when the leader is killed may or may not be appended.
         producer.fill();
     }
     let killed = partitions(cluster.node(1))[&0].0 as usize;
@@ -230,7 +231,7 @@ fn what_was_acknowledged_survives_kill_9_of_leaders_and_the_killed_broker_comes_
     for producer in &mut producers {
         producer.produce_until(&cluster, 150);
     }
-    // Whoever leads next has it all, too.
+    // All records also survive a second failover.
     let second = cluster.running().into_iter().find(|id| *id != killed).expect("two others");
     cluster.kill(second);
     for producer in &mut producers {
@@ -248,7 +249,7 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
     const COPIED: &str = "kafka_server_socket_server_metrics_copied_byte_total";
     const MESSAGES_IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
     const REQUESTS: usize = 32;
-    // Between cores they keep it until the other one has looked at them.
+    // Use one core: a request for another shard keeps its buffer until that shard has processed it.
     let one_core = format!("cores={}", broker_runtime::cores::allowed().expect("readable")[0]);
     let mut cluster = RunningCluster::start(3, &[&SETTINGS[..], &[&one_core]].concat());
     create_topic(cluster.node(1));
@@ -258,18 +259,18 @@ fn requests_that_wait_for_a_follower_have_let_go_of_their_memory() {
     let mut clients: Vec<Client> = (0..REQUESTS).map(|_| Client::new(cluster.node(leader))).collect();
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1_000, None, Some(&[7; 8192]), &[]);
-    // Longer than a new controller and the end of the follower's session take on any machine.
+    // The timeout must outlast a controller failover and the expiry of the follower's session on any machine.
     let request = produce(0, &builder.build().expect("small"), 1, i32::MAX);
     let before = [COPIED, MESSAGES_IN].map(|name| cluster.node(leader).metric(name));
     cluster.kill(follower);
     clients.iter_mut().for_each(|client| client.send_raw(&request));
     wait_until(|| cluster.node(leader).metric(MESSAGES_IN) == before[1] + REQUESTS as f64);
-    // Those that kept their bytes would keep receive buffers, of which there are few, and the others would have been copied.
+    // If waiting requests held on to the few receive buffers, the later requests would have been copied.
     let copied = cluster.node(leader).metric(COPIED) - before[0];
     assert!(copied < (REQUESTS * request.len() / 4) as f64, "{copied} bytes of {REQUESTS} requests copied");
-    // The killed one leaves the in-sync replicas, and they are answered.
+    // The requests complete when the killed follower leaves the ISR.
     for client in &mut clients {
-        let answer = client.receive_raw().expect("an answer");
+        let answer = client.receive_raw().expect("a response");
         let (_, response): (i32, ProduceResponse<'_>) =
             decode_response(&answer, PRODUCE_VERSION).expect("decodable");
         let topic = &response.responses[0];
@@ -344,9 +345,9 @@ fn followers_report_no_leader_between_its_exit_and_its_fencing() {
     let leader = partitions(cluster.node(1))[&0].0;
     let follower = 3 - leader as usize;
 
-    // Without a majority nobody is fenced.
+    // Without a quorum majority, the killed leader cannot be fenced.
     cluster.kill(leader as usize);
     wait_until(|| partitions(cluster.node(follower))[&0] == (-1, vec![1, 2]));
-    // The suspicion expires: the leader might be unreachable only from here.
+    // The follower eventually reports the leader again, because other hosts might still reach it.
     wait_until(|| partitions(cluster.node(follower))[&0].0 == leader);
 }

@@ -1,4 +1,4 @@
-//! No client can crash or stall a shard.
+//! Tests that no client can crash or stall a shard.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -28,7 +28,7 @@ use crate::harness::cluster::RunningCluster;
 use crate::harness::{DEADLINE, RunningBroker, broker_command, wait_until};
 
 const TOPIC: &str = "t";
-/// More than any disk has.
+/// A threshold above the size of any disk.
 const LOW_SPACE: &str = "low_space_bytes=36028797018963968";
 
 fn batch(options: BatchOptions, timestamp: i64, value_bytes: usize) -> Vec<u8> {
@@ -51,7 +51,7 @@ fn produce_request<'a>(topic: &'a str, partitions: i32, batch: &'a [u8]) -> Prod
     ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: Few::one(topic), ..Default::default() }
 }
 
-/// Sends the batch to the first `partitions` partitions; the error and base offset of each.
+/// Sends the batch to the first `partitions` partitions, and returns the error and base offset of each.
 pub fn produce(client: &mut Client, topic: &str, partitions: i32, batch: &[u8]) -> Vec<(ErrorCode, i64)> {
     client.call(&produce_request(topic, partitions, batch), 9, |response| {
         let rows = response.responses[0].partition_responses.iter();
@@ -118,11 +118,12 @@ fn read_frame(stream: &mut impl Read) -> Vec<u8> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).expect("a response");
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut frame).expect("all of it");
+    stream.read_exact(&mut frame).expect("a complete frame");
     frame
 }
 
-/// Requests far more than the socket holds and half-closes it; reads some of the responses, and then no more.
+/// Requests far more data than the socket buffers hold, half-closes the socket, and stops reading after some
+/// responses. Asserts that the broker does not spin on sends.
 fn half_close_and_stop_reading(broker: &RunningBroker, socket: &TcpStream, mut stream: impl Read + Write) {
     const VALUE_BYTES: usize = 200_000;
     socket.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
@@ -206,7 +207,7 @@ fn transaction_times_out(brokers: &[&RunningBroker]) {
         });
         producer.is_some()
     });
-    let (producer_id, producer_epoch) = producer.expect("waited for");
+    let (producer_id, producer_epoch) = producer.expect("set by the wait");
     let topic = AddPartitionsToTxnTopic { name: TOPIC.into(), partitions: vec![0], ..Default::default() };
     let add = AddPartitionsToTxnRequest {
         v3_and_below_transactional_id: ID.into(),
@@ -270,7 +271,7 @@ fn coordinators_keep_working_while_a_follower_below_low_space_bytes_refuses_reco
 #[test]
 fn a_flood_of_producer_ids_is_refused_at_the_limit_and_an_active_producer_stays_idempotent() {
     const PARTITIONS: i32 = 64;
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let usual = broker_command(dir.path());
     let mut command = Command::new(usual.get_program());
     command.args(usual.get_args().map(|arg| if arg == "512M" { "64M".as_ref() } else { arg }));
@@ -306,7 +307,7 @@ fn idle_producers_expire_by_their_own_check_interval() {
     let mut client = Client::new(&broker);
     client.create_topic(7, TOPIC, 1, &[]);
     assert_eq!(produce(&mut client, TOPIC, 1, &idempotent_batch(1, 0))[0].0, ErrorCode::NONE);
-    // A gap in the sequence is accepted only from a producer that is not known.
+    // A sequence gap is accepted only from an unknown producer.
     wait_until(|| produce(&mut client, TOPIC, 1, &idempotent_batch(1, 5))[0].0 == ErrorCode::NONE);
 }
 

@@ -1,4 +1,5 @@
-//! One voter is rolled back to a snapshot of its disk while another is behind, so that only the third has an acknowledged topic.
+//! Tests in which one voter is rolled back to a disk snapshot while another lags, so that only the third has
+//! an acknowledged topic.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,12 +14,12 @@ const RESTORED: usize = 2;
 const BEHIND: usize = 3;
 const DIVERGED: &str = "has committed metadata that the quorum has lost";
 
-/// Only [`INTACT`] is running, and only it has the topic `late`.
+/// Returns a cluster in which only [`INTACT`] is running and has the topic `late`.
 fn roll_back() -> RunningCluster {
     roll_back_over(|cluster| create(cluster, INTACT, "late"))
 }
 
-/// Only [`INTACT`] is running, and only it knows of the `change`.
+/// Returns a cluster in which only [`INTACT`] is running and has the effect of `change`.
 fn roll_back_over(change: fn(&RunningCluster)) -> RunningCluster {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     brokerctl(cluster.node(INTACT), "cluster --wait 60", "");
@@ -43,8 +44,8 @@ fn start_the_others(cluster: &mut RunningCluster) {
     [RESTORED, BEHIND].into_iter().for_each(|id| cluster.wait_until_ready(id));
 }
 
-/// Kills the intact node, and starts the others in its term or a later one. Entries of an earlier term would reveal the
-/// loss before a snapshot is sent.
+/// Kills the intact node, and starts the others in its term or a later one. Entries of an earlier term would
+/// reveal the loss before a snapshot is sent.
 fn replace_the_intact_voter(cluster: &mut RunningCluster) {
     let term =
         |cluster: &RunningCluster, id| cluster.node(id).metric("kafka_server_raft_metrics_current_epoch");
@@ -57,7 +58,8 @@ fn replace_the_intact_voter(cluster: &mut RunningCluster) {
     }
 }
 
-/// The leader takes a snapshot for a new member. Beyond the end of the intact log, it leaves no entry to compare.
+/// Grows the metadata log past the end of the intact node's log, and makes the leader take a snapshot for a
+/// new member. No entry then remains that the intact node could compare.
 fn compact_metadata(cluster: &RunningCluster, topic: &str) {
     for retention_ms in 1_000_000..1_000_060 {
         brokerctl(cluster.node(BEHIND), &format!("config set topic {topic} retention.ms={retention_ms}"), "");
@@ -85,7 +87,8 @@ fn segment_bytes(strays: &Path) -> u64 {
         .sum()
 }
 
-/// Starts the intact node beside a quorum that has lost its entries, and follows its advice.
+/// Starts the intact node while the quorum lacks its entries, checks that it reports the divergence, and
+/// recovers as it advises.
 fn report_and_recover(mut cluster: RunningCluster) {
     let reports = |cluster: &RunningCluster| cluster.log(INTACT).matches(DIVERGED).count();
     let before = reports(&cluster);

@@ -1,4 +1,4 @@
-//! The schema registry, and records over HTTP.
+//! Tests of the schema registry, and of producing and consuming over HTTP.
 
 mod cluster;
 mod connect;

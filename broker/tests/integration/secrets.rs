@@ -1,4 +1,5 @@
-//! Secrets stay out of errors, logs and described configs, files are private, and users' text cannot forge a line or control a terminal.
+//! Tests that secrets stay out of errors, logs and described configs, that files are private, and that user
+//! input cannot forge a log line or control a terminal.
 
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
@@ -12,7 +13,7 @@ use crate::harness::brokerctl::{brokerctl, json};
 use crate::harness::service::Service;
 use crate::harness::{RunningBroker, broker_command, wait_until};
 
-/// Part of every secret.
+/// A substring of every secret in these tests.
 const SECRET: &str = "hunter2";
 const PEM: &str = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMGByqGSM49hunter2GSM49AwEHBG0wawIBAQQg\nhunter2=\n-----END PRIVATE KEY-----";
 /// C0, DEL, C1 and a bidirectional override.

@@ -1,4 +1,5 @@
-//! Who may do what, asked with real requests: with exactly the rights that the table names a request works, and without any one of them it does not.
+//! Tests of authentication and authorization. Each request succeeds with exactly the permissions that the API
+//! table lists, and fails without any one of them.
 
 use std::fs::Permissions;
 use std::net::SocketAddr;
@@ -27,19 +28,20 @@ use crate::harness::{DEADLINE, RunningBroker, wait_until};
 
 const PASSWORD: &str = "a password";
 
-/// A broker at whose first listener clients are nobody, and at whose second `admin` may do everything.
+/// Starts a broker with an anonymous PLAINTEXT listener and a SASL listener. Also returns a client of the
+/// super user `admin`.
 fn start() -> (RunningBroker, Operator) {
     start_with(&[])
 }
 
-/// The same with further settings.
+/// Like `start`, with extra flags.
 pub fn start_with(flags: &[&str]) -> (RunningBroker, Operator) {
     start_by(|dir, settings| RunningBroker::start_in(dir, &[settings, flags].concat()))
 }
 
-/// The same; `start` is given the broker's directory and flags.
+/// Sets up the secured broker's directory and flags, and passes them to `launch`.
 fn start_by(start: impl FnOnce(tempfile::TempDir, &[&str]) -> RunningBroker) -> (RunningBroker, Operator) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let mechanism = Mechanism::Sha256;
     let keys = mechanism.keys(&mechanism.salt_password(PASSWORD, b"salt", ITERATIONS_MIN));
     let credential = ScramCredential { salt: b"salt".to_vec(), iterations: ITERATIONS_MIN, keys };
@@ -87,7 +89,7 @@ fn connect(broker: &RunningBroker, credentials: Credentials) -> Operator {
     Operator::new(vec![address.to_string()], DEADLINE).connecting_by(connector)
 }
 
-/// A right of everybody who has not logged in.
+/// An ACL that grants the permission to `User:ANONYMOUS`.
 pub fn entry((resource_type, operation, name): &Needed) -> AclBinding {
     AclBinding {
         resource_type: *resource_type,
@@ -100,7 +102,7 @@ pub fn entry((resource_type, operation, name): &Needed) -> AclBinding {
     }
 }
 
-/// The topic `t`, made by somebody who may do that for a moment.
+/// Creates the topic `t` as the anonymous user, under a temporary ACL.
 pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
     let right = [entry(&(ResourceType::Cluster, Operation::Create, "kafka-cluster"))];
     operator.add_acls(&right).expect("added");
@@ -117,7 +119,8 @@ pub fn create_topic(broker: &RunningBroker, operator: &mut Operator) {
 
 type Needed = (ResourceType, Operation, &'static str);
 
-/// A request, what it needs, and how it is sent: the answer as text, with all its error codes.
+/// A request and the permissions that it requires. `send` returns the `Debug` text of the response, with all
+/// its error codes.
 struct Case {
     key: ApiKey,
     needs: Vec<Needed>,
@@ -134,7 +137,8 @@ macro_rules! cases {
     };
 }
 
-/// Requests that leave out what may not be seen, and have no errors for it; and those about tokens, which only who has logged in may send.
+/// Requests without a case: those that filter unauthorized resources instead of returning errors, and token
+/// requests, which require an authenticated user.
 const OTHERS: [ApiKey; 6] = [
     ApiKey::ListGroups,
     ApiKey::ListTransactions,
@@ -506,7 +510,7 @@ fn cases() -> Vec<Case> {
     }
 }
 
-/// The refusals in an answer.
+/// Extracts the authorization error codes from the `Debug` text of a response.
 fn refusals(answer: &str) -> Vec<i16> {
     let codes = answer.split("error_code: ").skip(1).filter_map(|rest| {
         let end = rest.find(|character: char| !character.is_ascii_digit() && character != '-')?;
@@ -529,7 +533,7 @@ fn each_request_needs_the_same_rights_when_a_controller_only_node_decides() {
         let settings: Vec<&str> = flags.iter().copied().filter(|flag| *flag != "--set").collect();
         cluster.join_in(dir, 2, &settings)
     });
-    // The users of the broker's file are created shortly after its registration.
+    // The bootstrap users are created shortly after the broker registers.
     wait_until(|| operator.scram_users().is_ok());
     check_each_request(broker, operator);
 }
@@ -538,7 +542,7 @@ fn check_each_request(broker: RunningBroker, mut operator: Operator) {
     create_topic(&broker, &mut operator);
     let cases = cases();
     for served in SERVED.iter().filter(|served| !served.needs.is_empty() && !OTHERS.contains(&served.key)) {
-        assert!(cases.iter().any(|case| case.key == served.key), "{} is not tried", served.key.name());
+        assert!(cases.iter().any(|case| case.key == served.key), "{} has no test case", served.key.name());
     }
     let mut client = Client::new(&broker);
     for case in &cases {
@@ -551,11 +555,11 @@ fn check_each_request(broker: RunningBroker, mut operator: Operator) {
         let entries: Vec<AclBinding> = case.needs.iter().map(entry).collect();
         operator.add_acls(&entries).expect("added");
         let answer = (case.send)(&mut client);
-        assert!(refusals(&answer).is_empty(), "{name} with all its rights: {answer}");
+        assert!(refusals(&answer).is_empty(), "{name} with all its permissions: {answer}");
         for (place, missing) in entries.iter().enumerate() {
             operator.remove_acls(std::slice::from_ref(missing)).expect("removed");
             let answer = (case.send)(&mut client);
-            // The right to create topics anywhere is missed for a topic.
+            // A missing CREATE permission on the cluster is reported as a topic authorization error.
             let expected = match (missing.resource_type, missing.operation) {
                 (ResourceType::Cluster, Operation::Create) => ErrorCode::TOPIC_AUTHORIZATION_FAILED.code(),
                 (resource_type, _) => refusal(resource_type).code(),
@@ -574,29 +578,29 @@ fn check_each_request(broker: RunningBroker, mut operator: Operator) {
 #[test]
 fn a_user_is_let_in_by_every_mechanism_and_nobody_else_is() {
     let (broker, mut operator) = start();
-    assert_eq!(operator.scram_users().expect("told").len(), 1, "the users of the file are there");
+    assert_eq!(operator.scram_users().expect("listed").len(), 1, "the bootstrap user exists");
     for mechanism in ["SCRAM-SHA-256", "PLAIN"] {
-        log_in(&broker, mechanism, PASSWORD).brokers().expect("let in");
-        let refused = log_in(&broker, mechanism, "another").brokers().expect_err("not let in");
+        log_in(&broker, mechanism, PASSWORD).brokers().expect("authenticated");
+        let refused = log_in(&broker, mechanism, "another").brokers().expect_err("a wrong password");
         let ClientError::Refused { code, .. } = refused else { panic!("{refused}") };
         assert_eq!(code, ErrorCode::SASL_AUTHENTICATION_FAILED);
     }
-    assert!(log_in(&broker, "SCRAM-SHA-512", PASSWORD).brokers().is_err(), "there is no password for it");
+    assert!(log_in(&broker, "SCRAM-SHA-512", PASSWORD).brokers().is_err(), "the user has no such credential");
     operator.set_password("admin", "a new one", &Mechanism::ALL, 8192, b"salt").expect("changed");
-    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("let in");
-    assert!(log_in(&broker, "SCRAM-SHA-256", PASSWORD).brokers().is_err(), "the old one is gone");
-    // Users are there after a restart, and those of the file do not come back.
+    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("authenticated");
+    assert!(log_in(&broker, "SCRAM-SHA-256", PASSWORD).brokers().is_err(), "the old password is rejected");
+    // The new password survives a restart, and the bootstrap file does not reset it.
     let dir = broker.kill();
     let users = format!("bootstrap_users_file={}", dir.path().join("users").display());
     let listeners = "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0";
     let broker = RunningBroker::start_in(dir, &["--set", listeners, "--set", &users]);
-    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("let in");
+    log_in(&broker, "SCRAM-SHA-512", "a new one").brokers().expect("authenticated");
 }
 
-/// The error code of an answer, or what else a test wants of it.
+/// Sends a request to any broker and maps the response with the given closure.
 macro_rules! ask {
     ($client:expr, $request:expr, $what:expr) => {
-        $client.any().expect("connected").call($request).map($what).expect("answered")
+        $client.any().expect("connected").call($request).map($what).expect("a response")
     };
 }
 
@@ -629,7 +633,7 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
     };
     let mut worker = connect(&secret);
     let again = ask!(worker, &CreateDelegationTokenRequest::default(), |answer| answer.error_code);
-    assert_eq!(again, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.code(), "a token makes no tokens");
+    assert_eq!(again, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.code(), "a token cannot create tokens");
     assert!(connect(b"guessed").brokers().is_err());
     let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
     let told = ask!(operator, &all, |answer| answer
@@ -643,7 +647,7 @@ fn a_delegation_token_lets_in_as_its_owner_until_it_is_ended() {
     assert_eq!(ask!(operator, &renew, |answer| answer.error_code), 0);
     let end = ExpireDelegationTokenRequest { hmac: hmac(), expiry_time_period_ms: -1, ..Default::default() };
     assert_eq!(ask!(operator, &end, |answer| answer.error_code), 0);
-    assert!(connect(&secret).brokers().is_err(), "it has ended");
+    assert!(connect(&secret).brokers().is_err(), "the token has expired");
     let gone = ErrorCode::DELEGATION_TOKEN_NOT_FOUND.code();
     assert_eq!(ask!(operator, &renew, |answer| answer.error_code), gone);
 }
@@ -740,7 +744,7 @@ fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
     let (broker, mut operator) = start();
     let everybody = [("user".to_owned(), None)];
     operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), Some(100.0))]).expect("set");
-    assert_eq!(operator.quotas().expect("told").len(), 1);
+    assert_eq!(operator.quotas().expect("listed").len(), 1);
     let mut client = Client::new(&broker);
     let name = "t".repeat(1100);
     let request = produce::ProduceRequest {
@@ -753,10 +757,10 @@ fn a_client_that_uses_more_than_its_quota_is_told_to_wait() {
         }),
         ..Default::default()
     };
-    // More than ten seconds' worth.
+    // The request uses more than ten seconds of the quota.
     assert!(client.call(&request, 9, |response| response.throttle_time_ms) > 0);
     operator.alter_quotas(&everybody, &[("producer_byte_rate".to_owned(), None)]).expect("removed");
-    assert!(operator.quotas().expect("told").is_empty());
+    assert!(operator.quotas().expect("listed").is_empty());
 }
 
 #[test]

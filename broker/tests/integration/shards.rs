@@ -1,4 +1,4 @@
-//! Brokers with more shards than the machine has cores.
+//! Tests of brokers with more shards than the machine has cores.
 
 use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, numbers, replicas};
@@ -11,7 +11,7 @@ use protocol::records::{BatchBuilder, BatchOptions, iter_batches};
 use protocol::wire::{Few, Records};
 
 const TOPIC: &str = "t";
-/// What lets many shards fit into the memory and the disk space of a test.
+/// Settings that fit many shards into the memory and disk space of a test.
 const SMALL: [&str; 3] =
     ["socket_request_max_bytes=4194304", "journal_file_bytes=1MiB", "journal_files_max=4"];
 
@@ -66,7 +66,7 @@ fn fetch(client: &mut Client, offsets: &mut [i64], max_bytes: i32) -> Vec<usize>
         let rows = response.responses[0].partitions.iter().zip(offsets);
         rows.map(|(row, offset)| {
             assert_eq!(ErrorCode(row.error_code), ErrorCode::NONE);
-            assert!(row.high_watermark > 0, "also a partition that gets no room reports its offsets");
+            assert!(row.high_watermark > 0, "a partition beyond the size limit still reports its offsets");
             let bytes = row.records.as_ref().unwrap().contiguous();
             for batch in iter_batches(&bytes) {
                 assert_eq!(batch.unwrap().base_offset(), *offset);

@@ -1,4 +1,4 @@
-//! Streams groups: internal topics, permissions, failover, offsets by topic id, and what operators see.
+//! Tests of streams groups: internal topics, permissions, failover, offsets by topic id, and operator tools.
 
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -25,7 +25,8 @@ fn flags() -> Vec<&'static str> {
     SETTINGS.into_iter().flat_map(|setting| ["--set", setting]).collect()
 }
 
-/// Joins the group `g` as a process of its own. The topology reads `t` and has these changelogs.
+/// A heartbeat that joins group `g` with its own process id. The topology reads `t` and has the given
+/// changelogs.
 pub fn join(member: &'static str, changelogs: &[&'static str]) -> StreamsGroupHeartbeatRequest<'static> {
     let compact = KeyValue { key: "cleanup.policy".into(), value: "compact".into(), ..Default::default() };
     let changelogs = changelogs.iter().map(|&name| TopicInfo {

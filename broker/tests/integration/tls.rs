@@ -1,4 +1,5 @@
-//! Clients and brokers that trust certificates, which each test makes for itself.
+//! Tests of TLS: client certificates, cipher suites, and fetching OAuth keys over HTTPS. Each test generates
+//! its own certificates.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -32,7 +33,7 @@ pub fn authority(name: &str) -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signed")
 }
 
-/// A file with a certificate for `name`, and its key.
+/// Writes a PEM file with a certificate for `name` and its key, and returns its path.
 pub fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32) -> PathBuf {
     let mut params = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).expect("names");
     params.distinguished_name.push(DnType::CommonName, name);
@@ -42,7 +43,7 @@ pub fn certificate(dir: &Path, name: &str, authority: &Authority, last_year: i32
     write(dir, &format!("{name}.pem"), &(signed.pem() + &key.serialize_pem()))
 }
 
-/// Keys are for their owner alone.
+/// Creates a file with mode 0600, since it may hold a private key.
 pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
     let path = dir.join(name);
     let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
@@ -51,7 +52,7 @@ pub fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 pub fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn a_client_whose_certificate_is_not_accepted_is_counted_and_the_log_says_why() 
         let connector = Connector::new(security).expect("files that can be read");
         Connection::open(&connector, &broker.kafka.to_string(), DEADLINE).map(drop)
     };
-    connect(Some(certificate(dir.path(), "carol", &known, 4000))).expect("let in");
+    connect(Some(certificate(dir.path(), "carol", &known, 4000))).expect("authenticated");
     assert_eq!(refused(&broker), 0.0);
     let causes = [
         (None, "the client sent no certificate"),
@@ -98,7 +99,7 @@ fn refused(broker: &RunningBroker) -> f64 {
     broker.metric("kafka_server_socket_server_metrics_failed_authentication_total")
 }
 
-/// An HTTPS server on this machine that says the same to everybody.
+/// A local HTTPS JWKS endpoint that returns the same configurable response to every request.
 struct KeyServer {
     address: SocketAddr,
     answer: Arc<Mutex<String>>,
@@ -112,14 +113,14 @@ impl KeyServer {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = config.expect("versions").with_no_client_auth().with_single_cert(chain, key);
-        let config = Arc::new(config.expect("they belong together"));
+        let config = Arc::new(config.expect("the key matches the certificate"));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let server = KeyServer { address: listener.local_addr().expect("bound"), answer: Arc::default() };
         let answer = Arc::clone(&server.answer);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let session = ServerConnection::new(Arc::clone(&config)).expect("a session");
-                // A client may go away at any time.
+                // The client may disconnect at any time.
                 let _ = respond(StreamOwned::new(session, stream), &answer);
             }
         });
@@ -129,7 +130,7 @@ impl KeyServer {
     fn say(&self, status: &str, body: &str) {
         let head =
             format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
-        *self.answer.lock().expect("nothing panics under it") = head + body;
+        *self.answer.lock().expect("not poisoned") = head + body;
     }
 
     fn have(&self, keys: &[&Signer]) {
@@ -145,13 +146,13 @@ fn respond(
     let mut lines = BufReader::new(&mut stream).lines();
     while !lines.next().transpose()?.unwrap_or_default().is_empty() {}
     drop(lines);
-    let answer = answer.lock().expect("nothing panics under it").clone();
+    let answer = answer.lock().expect("not poisoned").clone();
     stream.write_all(answer.as_bytes())?;
     stream.conn.send_close_notify();
     stream.flush()
 }
 
-/// Somebody who signs tokens.
+/// An ES256 key that signs tokens. `name` is its key id.
 struct Signer {
     name: &'static str,
     key: EcdsaKeyPair,
@@ -167,7 +168,7 @@ impl Signer {
         json!({ "kty": "EC", "crv": "P-256", "kid": self.name, "x": BASE64.encode(x), "y": BASE64.encode(y) })
     }
 
-    /// Whether the broker lets in who has a token of this signer.
+    /// Whether the broker accepts a login with a token signed by this key.
     fn lets_in(&self, broker: &RunningBroker) -> bool {
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         let parts =
@@ -183,7 +184,7 @@ impl Signer {
     }
 }
 
-/// A broker that gets the keys of tokens from the server.
+/// Starts a broker that uses `server` as its JWKS endpoint.
 fn start_asking(dir: &Path, server: &KeyServer, authorities: &Path, settings: &[&str]) -> RunningBroker {
     let mut command = broker_command(dir);
     let truststore = "sasl_oauthbearer_jwks_endpoint_truststore_location";
@@ -199,7 +200,7 @@ fn start_asking(dir: &Path, server: &KeyServer, authorities: &Path, settings: &[
     {
         command.args(["--set", setting]);
     }
-    // The server is on this machine.
+    // The server is local, so the broker must not use a proxy.
     for proxy in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"] {
         command.env_remove(proxy);
     }
@@ -218,10 +219,10 @@ fn the_keys_of_tokens_come_from_a_server_and_stay_in_use_while_it_has_none() {
     server.have(&[&first]);
     let broker = start_asking(dir.path(), &server, &authorities, &[]);
     assert!(first.lets_in(&broker));
-    // The next look is an hour away, but a token with an unknown key brings it forward.
+    // The next refresh is due in an hour, but a token with an unknown key triggers one early.
     server.have(&[&second]);
     wait_until(|| second.lets_in(&broker));
-    assert!(!first.lets_in(&broker), "its key has gone");
+    assert!(!first.lets_in(&broker), "its key was removed");
     drop(broker);
 
     let often = [
@@ -239,7 +240,7 @@ fn the_keys_of_tokens_come_from_a_server_and_stay_in_use_while_it_has_none() {
     ] {
         let before = failures();
         server.say(status, body);
-        // The second of them has begun after the server has changed its mind.
+        // Wait for two failures, because only the second fetch is certain to have started after the change.
         wait_until(|| failures() >= before + 2.0);
         assert!(second.lets_in(&broker), "the former keys are in use after {status}");
     }

@@ -1,4 +1,4 @@
-//! Topics as a client sees them: created, listed, described, deleted, and still there after a crash.
+//! Tests of creating, listing, describing and deleting topics, and of metadata recovery after a crash.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ fn new_topic<'a>(name: &'a str, partitions: i32) -> CreatableTopic<'a> {
     }
 }
 
-/// (error, message, id) of each topic.
+/// Creates the topics, and returns the (error, message, id) of each.
 fn create(client: &mut Client, topics: Vec<CreatableTopic<'_>>) -> Vec<(ErrorCode, String, Uuid)> {
     let request = CreateTopicsRequest { topics, ..Default::default() };
     client.call(&request, 7, |response| {
@@ -39,7 +39,7 @@ fn create(client: &mut Client, topics: Vec<CreatableTopic<'_>>) -> Vec<(ErrorCod
     })
 }
 
-/// (name, number of partitions, id) of all topics.
+/// Returns the (name, partition count, id) of every topic.
 fn list(client: &mut Client) -> Vec<(String, usize, Uuid)> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     client.call(&request, 12, |response| {
@@ -65,7 +65,7 @@ fn topics_are_listed_alike_on_every_connection_and_after_kill_9() {
     let shape: Vec<_> = before.iter().map(|(name, partitions, _)| (name.as_str(), *partitions)).collect();
     assert_eq!(shape, [("a", 3), ("b.c", 5), ("d", 1)]);
     for _ in 0..8 {
-        assert_eq!(list(&mut Client::new(&broker)), before, "every shard knows the same");
+        assert_eq!(list(&mut Client::new(&broker)), before, "every shard has the same metadata");
     }
     let cluster = |client: &mut Client| {
         client.call(&DescribeClusterRequest { endpoint_type: 1, ..Default::default() }, 2, |response| {
@@ -87,7 +87,7 @@ fn topics_are_listed_alike_on_every_connection_and_after_kill_9() {
     });
     assert_eq!(deleted, (0, Some("b.c".to_owned())));
     let again = create(&mut client, vec![new_topic("b.c", 1)]);
-    assert_ne!(again[0].2, before[1].2, "a topic that is created again is another topic");
+    assert_ne!(again[0].2, before[1].2, "a recreated topic has a new id");
 }
 
 #[test]
@@ -180,12 +180,12 @@ fn an_api_versions_request_from_the_future_is_answered_in_version_0() {
     let broker = RunningBroker::start(&["--cores", "0"]);
     let mut client = Client::new(&broker);
     let frame = [&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0][..]].concat();
-    let answer = client.call_raw(&frame).expect("an answer");
+    let answer = client.call_raw(&frame).expect("a response");
     let mut body = Decoder::new(&answer[4..]);
     let response = protocol::messages::ApiVersionsResponse::decode(&mut body, 0).unwrap();
     assert_eq!(ErrorCode(response.error_code), ErrorCode::UNSUPPORTED_VERSION);
     assert!(response.api_keys.iter().any(|key| key.api_key == ApiKey::Metadata as i16));
-    // Any other request of an unknown version, or key, costs the connection.
+    // Any other request with an unknown version or API key closes the connection.
     let unknown_version = [0, 0, 0, 10, 0, 3, 0, 99, 0, 0, 0, 8, 0xff, 0xff];
     assert_eq!(client.call_raw(&unknown_version), None);
     let unknown_key = [0, 0, 0, 10, 0x7f, 0, 0, 0, 0, 0, 0, 8, 0xff, 0xff];
@@ -201,7 +201,7 @@ fn producer_ids_are_never_given_twice_not_even_after_kill_9() {
         })
     };
     let mut seen = std::collections::HashSet::new();
-    let mut dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let mut dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     for cores in ["0-1", "0"] {
         let broker = RunningBroker::start_in(dir, &["--cores", cores]);
         for _ in 0..6 {
@@ -261,7 +261,7 @@ fn topics_are_described_in_pages() {
             DescribeTopicPartitionsRequest { response_partition_limit: 2, cursor, ..Default::default() };
         cursor = client.call(&request, 0, |response| {
             for topic in &response.topics {
-                assert_eq!(topic.topic_authorized_operations, 0b1101_1111_1000, "all that a topic has");
+                assert_eq!(topic.topic_authorized_operations, 0b1101_1111_1000, "all topic operations");
                 let name = topic.name.as_deref().unwrap().to_owned();
                 seen.extend(topic.partitions.iter().map(|p| (name.clone(), p.partition_index)));
             }
@@ -339,7 +339,7 @@ fn copy_files(from: &Path, to: &Path) {
     }
 }
 
-/// One record into partition 0.
+/// Produces one record to partition 0.
 fn produce(client: &mut Client, topic: &str) {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(1, None, Some(b"value"), &[]);

@@ -1,4 +1,4 @@
-//! Every transaction ends, also at the limits of epochs and sequences.
+//! Tests that every transaction completes, even at the limits of epochs, sequence numbers and memory.
 
 use protocol::ErrorCode;
 use protocol::frame::encode_request;
@@ -23,7 +23,7 @@ fn start(flags: &[&str]) -> (RunningBroker, Client) {
     (broker, client)
 }
 
-/// Sends InitProducerId for each of the ids, many at a time.
+/// Sends a pipelined InitProducerId request for each id.
 fn init_all(client: &mut Client, ids: impl Iterator<Item = String>) {
     let frame = |id: String| {
         encode_request(0, None, &init_request(&id, TIMEOUT_MS, NEW_PRODUCER), 5).expect("encodable").concat()
@@ -95,7 +95,7 @@ fn a_transaction_ends_although_a_partition_has_a_later_epoch() {
         let (_broker, mut client) = start(&[]);
         let client = &mut client;
         let mut producer = Producer::begin(client, Protocol::Old);
-        // A batch outside of transactions needs no admission.
+        // A non-transactional batch is not verified with the coordinator.
         let ahead = Producer { epoch: producer.epoch + 7, ..producer.clone() };
         client.send_raw(&ahead.frame(0, 0, "plain", false));
         assert_eq!(ahead.produce_result(client), ErrorCode::NONE);
@@ -112,13 +112,14 @@ fn a_transaction_ends_although_a_partition_has_a_later_epoch() {
     }
 }
 
-/// For each commit in the broker's journal that mentions `text`, whether it was synced before it was acknowledged (see `storage::journal::format`).
+/// For each commit in the broker's journal that mentions `text`, whether it was synced before it was
+/// acknowledged (see `storage::journal::format`).
 fn commits_synced(broker: &RunningBroker, text: &str) -> Vec<bool> {
     let files =
         std::fs::read_dir(broker.ready_file.with_file_name("data/shards/0/0/journal")).expect("a journal");
     let mut synced = Vec::new();
     for file in files {
-        // A file under construction may have been renamed.
+        // A journal file that was being prepared may have been renamed since the listing.
         let bytes = std::fs::read(file.expect("an entry").path()).unwrap_or_default();
         let commits = bytes.chunks(4096).filter(|block| block.starts_with(b"JRNLCMIT"));
         let commits =
@@ -212,7 +213,7 @@ fn new_transactional_ids_are_refused_at_the_memory_limit_while_known_ones_contin
     let (_broker, mut client) = start(&[]);
     let client = &mut client;
     let mut producer = Producer::begin(client, Protocol::New);
-    // More than an eighth of the broker's 512 MiB.
+    // Together, the ids exceed an eighth of the broker's 512 MiB.
     let long_id = |number: usize| format!("{number:032000}");
     init_all(client, (0..2_200).map(long_id));
     let one_more = long_id(2_200);

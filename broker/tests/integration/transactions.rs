@@ -1,5 +1,5 @@
-//! Transactions as their producers see them: begun, written to several partitions, committed with the offsets of a group, aborted, fenced, and still there after
-//! kill -9.
+//! Tests of transactions: atomic writes to several partitions and group offsets, aborts, fencing, and
+//! recovery after kill -9.
 
 mod lagging_coordinator;
 pub mod producer;
@@ -18,7 +18,7 @@ use crate::harness::http::{get, post};
 use crate::harness::{RunningBroker, brokerctl, wait_until};
 
 fn start(cores: &str) -> RunningBroker {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     start_in(dir, cores)
 }
 
@@ -42,7 +42,7 @@ fn records_and_offsets_of_a_transaction_count_together_or_not_at_all() {
         assert_eq!(stable_offset(client), (ErrorCode::UNSTABLE_OFFSET_COMMIT, -1));
         assert_eq!(producer.end(client, true), ErrorCode::NONE);
         wait_until(|| state(client) == "CompleteCommit");
-        // A marker takes an offset.
+        // A marker occupies an offset.
         (0..4).for_each(|partition| assert_eq!(ends(client, partition), (2, 2)));
         assert_eq!(stable_offset(client), (ErrorCode::NONE, 5));
 
@@ -100,7 +100,7 @@ fn what_no_coordinator_has_is_found_and_aborted() {
     let hanging = || get(&broker, "/v1/transactions/hanging?idle=0");
     let which = json!({ "topic": TOPIC, "partition": 1, "start_offset": 0 });
     let abort = |which: &Value| post(&broker, "/v1/transactions/hanging/abort", which).0;
-    assert_eq!(hanging()["total"], 0, "its coordinator has it");
+    assert_eq!(hanging()["total"], 0, "its coordinator tracks it");
     assert_eq!(abort(&which), 404);
     brokerctl::brokerctl(&broker, "topic delete __transaction_state", "");
     wait_until(|| hanging()["total"] == 1);
@@ -130,13 +130,13 @@ fn transactions_survive_a_crash() {
     assert_eq!(producer.write(client, 0, "committed"), ErrorCode::NONE);
     assert_eq!(producer.commit_offset(client, 5), ErrorCode::NONE);
     assert_eq!(producer.end(client, true), ErrorCode::NONE);
-    // Its markers may be under way.
+    // The markers may still be in flight.
     let broker = start_in(broker.kill(), "0,1");
     let client = &mut Client::new(&broker);
     wait_until(|| state(client) == "CompleteCommit");
     assert_eq!(ends(client, 0), (2, 2));
     wait_until(|| stable_offset(client) == (ErrorCode::NONE, 5));
-    // And an open transaction goes on.
+    // An open transaction also continues after a crash.
     assert_eq!(producer.write(client, 1, "committed"), ErrorCode::NONE);
     let broker = start_in(broker.kill(), "0,1");
     let client = &mut Client::new(&broker);

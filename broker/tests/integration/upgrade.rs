@@ -1,10 +1,13 @@
-//! Data directories of released versions open whole. `tests/data/` has one for each format version and way to end: killed, with the newest records in the
-//! journal only, and stopped in good order.
+//! Tests that data directories of released versions open without loss. `tests/data/` has one for each format
+//! version and kind of shutdown: killed, with the newest records only in the journal, and stopped cleanly.
 //!
-//! To make them for another version: two cores, small journal files, topics `orders` (4 partitions, 400 records each, `retention.ms=-1`), `latest` (compacted)
-//! and `empty`, half a minute between the first 300 records of each partition and the rest, and a group `billing` that has read 1,000 of them.
+//! To create them for another version, use two cores, small journal files, and the topics `orders` (4
+//! partitions, 400 records each, `retention.ms=-1`), `latest` (compacted) and `empty`. Wait half a minute
+//! between the first 300 records of each partition and the rest, and consume 1,000 records in group
+//! `billing`.
 //!
-//! `release-0.2.0-*` were written by release 0.2.0 (d5df5e2) on one core; the tests that open them say what they hold.
+//! `release-0.2.0-*` were written by release 0.2.0 (d5df5e2) on one core. The tests that open them describe
+//! their contents.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,19 +21,19 @@ use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::{RunningBroker, wait_until};
 use crate::transactions::producer::{Producer, Protocol, committed, ends, stable_offset, state_of};
 
-/// A temporary copy of what the archive `name` has.
+/// Extracts the archive `name` into a temporary directory.
 pub fn unpack(name: &str) -> tempfile::TempDir {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success(), "{}", archive.display());
     dir
 }
 
-/// Starts a broker on a copy of what `name` has.
+/// Starts a broker on the contents of the archive `name`.
 fn start_on(name: &str, flags: &[&str]) -> RunningBroker {
     let dir = unpack(name);
-    // The group is as old as the archive.
+    // The group's offsets are as old as the archive, and must not expire.
     let settings = ["--set=offsets_retention_minutes=1000000000", "--set=journal_file_bytes=1M"];
     RunningBroker::start_in(dir, &[&settings, flags].concat())
 }
@@ -52,7 +55,7 @@ fn everything_is_there(broker: &RunningBroker) {
 
 fn opens_whole_and_goes_on(name: &str) {
     let broker = start_on(name, &[]);
-    // Groups are loaded after the start.
+    // Groups load asynchronously after startup.
     wait_until(|| json(&broker, "group list").as_array().is_some_and(|groups| !groups.is_empty()));
     everything_is_there(&broker);
     let (code, dir) = broker.terminate_keeping_data();
@@ -73,8 +76,9 @@ fn a_directory_of_version_1_that_was_stopped_cleanly_opens_whole_and_goes_on() {
     opens_whole_and_goes_on("version-1-stopped.tar.gz");
 }
 
-/// The broker was killed. Ids `new` and `old`, one for each transaction protocol, have each committed, aborted and left open a transaction with a record
-/// and an offset (5, 6 and 7). There are a user, two ACLs and a znode.
+/// The archive is from a killed broker. The transactional ids `new` and `old`, one per protocol, each have a
+/// committed, an aborted and an open transaction with a record and an offset (5, 6 and 7). It also has a
+/// user, two ACLs and a znode.
 #[test]
 fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
     let flags = [
@@ -119,8 +123,8 @@ fn transactions_users_acls_and_znodes_of_release_0_2_0_are_there() {
     assert!(denied.contains("TOPIC_AUTHORIZATION_FAILED"), "{denied}");
 }
 
-/// The broker was killed. The topic's only segment is a recycled file: it holds offsets 3385 to 3502, and then 15 MB of deleted records.
-/// Each record is its offset and 10,000 times `x`.
+/// The archive is from a killed broker. The topic's only segment is a recycled file with offsets 3385 to
+/// 3502, followed by 15 MB of deleted records. Each value is its offset followed by 10,000 `x` characters.
 #[test]
 fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
     let record = |offset: u32| format!("{offset} {}\n", "x".repeat(10_000));
@@ -136,18 +140,20 @@ fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
     brokerctl(&broker, "cluster --check", "");
 }
 
-/// Release 0.2.0 has acknowledged the commits of the first three ids, and never completes them.
+/// In the archive, release 0.2.0 has acknowledged the commits of the first three ids, but never completes
+/// them.
 #[test]
 fn transactions_that_are_stuck_in_release_0_2_0_complete() {
     let broker = start_on("release-0.2.0-stuck-transactions.tar.gz", &[]);
     let client = &mut Client::new(&broker);
-    // A batch with an epoch that nobody was given follows the transaction's first one.
+    // A batch with a never-assigned epoch follows the transaction's first batch.
     wait_until(|| state_of(client, "invented") == "CompleteCommit");
     assert_eq!(committed(client, 0), ["committed", "invented"]);
     // The producer was given epoch 32767 after a timeout.
     wait_until(|| state_of(client, "exhausted") == "CompleteCommit");
     assert_eq!(committed(client, 1), ["committed"]);
-    // Partition 2 has an open transaction of a later epoch, as if the coordinator had lost records. Nobody has committed that one.
+    // Partition 2 has an open transaction of a later epoch, as if the coordinator had lost records. That
+    // transaction was never committed.
     wait_until(|| state_of(client, "behind") == "CompleteAbort");
     assert_eq!((committed(client, 2), committed(client, 3)), (vec![], vec!["committed".to_owned()]));
     // The open transaction of `internal` includes a partition of `__transaction_state`.

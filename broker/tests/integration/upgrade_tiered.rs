@@ -1,6 +1,7 @@
-//! A data directory and a bucket of release 0.3.0 (c19e58af) open whole, and the bucket alone restores a cluster.
+//! Tests that a data directory and a bucket of release 0.3.0 (c19e58af) open without loss, and that the
+//! bucket alone restores a cluster.
 //!
-//! `tests/data/make-release-0.3.0` writes the archive, and shows what it holds.
+//! The script `tests/data/make-release-0.3.0` creates the archive and documents its contents.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::{RunningBroker, wait_until};
 use crate::upgrade::unpack;
 
-/// The settings that keep what is as old as the archive from expiring.
+/// Settings that keep the archive's old restore points and objects from expiring.
 const KEEP: [&str; 2] = ["restore_point_retention_ms=1000000000000", "remote_delete_delay_ms=1000000000000"];
 const EXPIRE: [&str; 2] = ["restore_point_retention_ms=0", "remote_delete_delay_ms=0"];
 
@@ -72,7 +73,7 @@ fn consume(broker: &RunningBroker, arguments: &str) -> String {
 }
 
 fn empty_directory() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk")
 }
 
 fn assert_has_chunks(broker: &RunningBroker) {

@@ -1,4 +1,5 @@
-//! The ZooKeeper port is no way around Kafka's authentication, and Kafka's requests are no way around the ACLs of znodes.
+//! Tests that the ZooKeeper port cannot bypass Kafka's authentication, that Kafka requests cannot bypass
+//! znode ACLs, and that the port's resources are bounded.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -115,7 +116,7 @@ fn with_sasl_only_the_super_user_reads_or_changes_the_cluster() {
 fn only_a_super_user_deletes_the_topic_of_the_tree() {
     let mut broker = RunningBroker::start(&LISTENS);
     create(&mut connect(&broker), "/kept", "data", 0).expect("created");
-    let (_, message) = try_brokerctl(&broker, "topic delete __znodes", "").expect_err("refused");
+    let (_, message) = try_brokerctl(&broker, "topic delete __znodes", "").expect_err("rejected");
     assert!(message.contains("super.users"), "{message}");
     assert_ne!(http::delete(&broker, "/v1/topics/__znodes"), 200);
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -140,7 +141,7 @@ fn with_low_disk_space_sessions_and_locks_work_and_data_is_refused() {
     other.ask(&Request::Op(Op::Delete { path: "/old", version: -1 }), |_| ()).expect("deleted");
 }
 
-/// A connection that has asked for `/large` so often, and reads nothing after its session has begun.
+/// Opens a session, sends `reads` GetData requests for `/large`, and reads none of the responses.
 fn unread_connection(broker: &RunningBroker, reads: i32) -> TcpStream {
     let mut stream = TcpStream::connect(address(broker)).expect("connected");
     stream.set_read_timeout(Some(TIMEOUT)).expect("set");
@@ -180,7 +181,7 @@ fn a_half_closed_client_that_reads_nothing_loses_its_connection() {
     create(&mut client, "/large", &"x".repeat(1_000_000), 0).expect("created");
     let stream = unread_connection(&broker, 30);
     stream.shutdown(Shutdown::Write).expect("half closed");
-    // The broker's end of it, as long as a process has it open.
+    // Finds the broker's socket in /proc/net/tcp. Its inode is nonzero while a process has it open.
     let ports =
         [stream.peer_addr(), stream.local_addr()].map(|end| format!(":{:04X}", end.expect("known").port()));
     let is_held = |line: &str| {

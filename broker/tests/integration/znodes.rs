@@ -1,4 +1,5 @@
-//! ZooKeeper's clients as they see the broker: sessions, nodes and watches over restarts and the loss of leaders, and this cluster's topics among the nodes.
+//! Tests of the ZooKeeper port: sessions, znodes and watches across restarts and failovers, four-letter
+//! words, and the cluster's topics in the tree.
 
 mod chroots;
 mod import;
@@ -13,7 +14,7 @@ use crate::harness::{RunningBroker, wait_until};
 use brokerctl::zookeeper::{Zookeeper, ZookeeperError};
 use protocol::zookeeper::{Acl, ErrorCode, EventKind, Op, OpCode, Reply, Request};
 
-/// The longest session that a broker grants, so that none ends on a busy machine.
+/// The maximum session timeout that a broker grants, so that no session expires on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(40);
 pub(crate) const LISTENS: [&str; 2] = ["--set", "zookeeper_listen=127.0.0.1:0"];
 
@@ -59,7 +60,7 @@ pub(crate) fn children(client: &mut Zookeeper, path: &str, watch: bool) -> Vec<S
         Reply::Names(names) => names.into_iter().map(std::borrow::Cow::into_owned).collect(),
         other => panic!("{other:?}"),
     });
-    names.expect("it is there")
+    names.expect("the znode exists")
 }
 
 pub(crate) fn told<R>(answer: Result<R, ZookeeperError>) -> Result<R, ErrorCode> {
@@ -72,10 +73,10 @@ pub(crate) fn told<R>(answer: Result<R, ZookeeperError>) -> Result<R, ErrorCode>
 fn word(broker: &RunningBroker, word: &str) -> String {
     let mut stream = TcpStream::connect(address(broker)).expect("connected");
     stream.write_all(word.as_bytes()).expect("sent");
-    // As nc does it.
+    // Half-close the connection, as `nc` does.
     stream.shutdown(Shutdown::Write).expect("half closed");
     let mut text = String::new();
-    stream.read_to_string(&mut text).expect("answered");
+    stream.read_to_string(&mut text).expect("a response");
     text
 }
 
@@ -102,7 +103,7 @@ fn who_does_not_use_it_pays_nothing_and_health_checks_are_no_use() {
 fn health_checks_are_answered_on_every_shard() {
     let broker = RunningBroker::start(&LISTENS);
     let _session = connect(&broker);
-    // Connections go to all shards, and one of them has the tree.
+    // The connections spread over all shards, only one of which has the tree.
     for _ in 0..40 {
         assert_eq!(word(&broker, "ruok"), "imok");
     }
@@ -117,14 +118,14 @@ fn nodes_sessions_and_their_nodes_survive_kill_minus_nine() {
     assert_eq!(create(&mut client, "/kept/n-", "", 2), Ok("/kept/n-0000000000".to_owned()));
     for _ in 0..2 {
         broker = RunningBroker::start_in(broker.kill(), &LISTENS);
-        client = client.reconnect(&address(&broker)).expect("the session goes on");
+        client = client.reconnect(&address(&broker)).expect("the session resumes");
         assert_eq!(get(&mut client, "/kept", false), Ok("data".to_owned()));
         assert_eq!(get(&mut client, "/mine", false), Ok(String::new()));
     }
     assert_eq!(create(&mut client, "/kept/n-", "", 2), Ok("/kept/n-0000000001".to_owned()));
     let mut other = connect(&broker);
     assert_eq!(get(&mut other, "/mine", true), Ok(String::new()));
-    client.close().expect("said goodbye");
+    client.close().expect("closed");
     assert_eq!(other.event(TIMEOUT).expect("connected"), Some((EventKind::Deleted, "/mine".to_owned())));
     assert_eq!(get(&mut other, "/mine", false), Err(ErrorCode::NO_NODE));
 }
@@ -137,7 +138,7 @@ fn what_is_no_frame_costs_its_connection_and_nobody_elses() {
         let mut stream = TcpStream::connect(address(&broker)).expect("connected");
         stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         stream.write_all(bytes).expect("sent");
-        // It is closed, or broken off; nothing is said.
+        // The connection is closed or reset without a response.
         assert_eq!(stream.read(&mut [0; 10]).unwrap_or(0), 0, "{bytes:?}");
     }
     create(&mut client, "/a", "", 0).expect("created");
@@ -149,13 +150,13 @@ fn topics_are_nodes_and_nodes_make_topics() {
     let mut client = connect(&broker);
     assert_eq!(children(&mut client, "/brokers/ids", false), ["1"]);
     assert!(
-        get(&mut client, "/brokers/ids/1", false).expect("there").contains(&broker.kafka.port().to_string())
+        get(&mut client, "/brokers/ids/1", false).expect("the znode exists").contains(&broker.kafka.port().to_string())
     );
     assert!(children(&mut client, "/brokers/topics", true).is_empty());
     crate::harness::brokerctl::brokerctl(&broker, "topic create made-elsewhere --partitions 2", "");
     let event = client.event(TIMEOUT).expect("connected");
     assert_eq!(event, Some((EventKind::ChildrenChanged, "/brokers/topics".to_owned())));
-    // As kafka-topics --zookeeper does it: the configs come first.
+    // Write the configs first, as `kafka-topics --zookeeper` does.
     let configs = r#"{"version":1,"config":{"retention.ms":"12345"}}"#;
     create(&mut client, "/config/topics/made-here", configs, 0).expect("kept");
     let replicas = r#"{"version":1,"partitions":{"1":[1],"0":[1],"2":[1]}}"#;
@@ -164,7 +165,7 @@ fn topics_are_nodes_and_nodes_make_topics() {
     assert_eq!(children(&mut client, "/brokers/topics", false), ["made-elsewhere", "made-here"]);
     let described = crate::harness::brokerctl::json(&broker, "topic describe made-here --json");
     assert_eq!(described.to_string().matches("12345").count(), 1, "{described}");
-    let state = get(&mut client, "/brokers/topics/made-here/partitions/2/state", false).expect("there");
+    let state = get(&mut client, "/brokers/topics/made-here/partitions/2/state", false).expect("the znode exists");
     assert!(state.contains(r#""leader":1"#), "{state}");
     create(&mut client, "/admin/delete_topics/made-here", "", 0).expect("deleted");
     assert_eq!(children(&mut client, "/brokers/topics", false), ["made-elsewhere"]);
@@ -183,7 +184,7 @@ fn a_session_outlives_the_leader_of_the_tree() {
     assert_eq!(replica_counts(cluster.node(1), "__znodes"), [3], "created right after the cluster started");
     let modes: Vec<bool> =
         (1..=3).map(|id| word(cluster.node(id), "srvr").contains("Mode: leader")).collect();
-    let leader = modes.iter().position(|leads| *leads).expect("one leads") + 1;
+    let leader = modes.iter().position(|leads| *leads).expect("a leader") + 1;
     assert_eq!(modes.iter().filter(|leads| **leads).count(), 1);
     cluster.kill(leader);
     let other = cluster.running()[0];
@@ -192,9 +193,9 @@ fn a_session_outlives_the_leader_of_the_tree() {
         owner = clients[0].reconnect(&address(cluster.node(other))).ok();
         owner.is_some()
     });
-    let mut owner = owner.expect("waited for");
+    let mut owner = owner.expect("set by the wait");
     assert_eq!(get(&mut owner, "/lock", false), Ok("mine".to_owned()));
-    create(&mut owner, "/after", "", 0).expect("a majority is there");
+    create(&mut owner, "/after", "", 0).expect("a majority is available");
 }
 
 #[test]
@@ -233,7 +234,7 @@ fn a_client_is_disconnected_from_a_hung_leader_and_keeps_its_session() {
     create(&mut connect(cluster.node(1)), "/a", "", 0).expect("created");
     cluster.wait_everywhere(|node| replicas(node, "__znodes").1);
     let leader =
-        (1..=3).find(|id| word(cluster.node(*id), "srvr").contains("Mode: leader")).expect("one leads");
+        (1..=3).find(|id| word(cluster.node(*id), "srvr").contains("Mode: leader")).expect("a leader");
     let other = cluster.node(leader % 3 + 1);
     let mut client = connect(other);
     create(&mut client, "/lock", "mine", 1).expect("created");

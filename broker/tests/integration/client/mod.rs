@@ -1,4 +1,4 @@
-//! A client that speaks the protocol's messages to a broker.
+//! A minimal blocking Kafka client for tests.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,21 +9,20 @@ use protocol::{ErrorCode, Request};
 
 use crate::harness::{DEADLINE, RunningBroker};
 
-/// One connection.
+/// A connection to one broker.
 pub struct Client {
     stream: TcpStream,
     correlation_id: i32,
 }
 
 impl Client {
-    /// Connects.
     pub fn new(broker: &RunningBroker) -> Client {
         let stream = TcpStream::connect(broker.kafka).expect("the broker listens");
-        stream.set_read_timeout(Some(DEADLINE)).expect("a valid time-out");
+        stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
         Client { stream, correlation_id: 0 }
     }
 
-    /// Sends a request and hands the answer to `read`.
+    /// Sends a request and passes the decoded response to `read`.
     pub fn call<'a, M: Request<'a>, R>(
         &mut self,
         request: &M,
@@ -33,13 +32,13 @@ impl Client {
         self.correlation_id += 1;
         let frame =
             encode_request(self.correlation_id, Some("test"), request, version).expect("encodable").concat();
-        let answer = self.call_raw(&frame).expect("an answer");
+        let answer = self.call_raw(&frame).expect("a response");
         let (correlation_id, response) = decode_response(&answer, version).expect("decodable");
         assert_eq!(correlation_id, self.correlation_id);
         read(response)
     }
 
-    /// Creates a topic without copies, by this version of the request.
+    /// Creates a topic with replication factor 1, using the given version of CreateTopics.
     pub fn create_topic(&mut self, version: i16, name: &str, partitions: i32, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
@@ -58,23 +57,23 @@ impl Client {
         assert_eq!(error, ErrorCode::NONE);
     }
 
-    /// Sends bytes; the next frame that comes back, or none if the connection is closed instead.
+    /// Sends `frame` and returns the next response frame, or `None` if the connection is closed.
     pub fn call_raw(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         self.send_raw(frame);
         self.receive_raw()
     }
 
-    /// Sends bytes; false if the connection is gone.
+    /// Sends `frame`. Returns false if the connection is closed.
     pub fn try_send_raw(&mut self, frame: &[u8]) -> bool {
         self.stream.write_all(frame).is_ok()
     }
 
-    /// Sends bytes.
     pub fn send_raw(&mut self, frame: &[u8]) {
-        self.stream.write_all(frame).expect("the broker takes requests");
+        self.stream.write_all(frame).expect("the broker accepts requests");
     }
 
-    /// The next frame, or none if the connection is closed instead.
+    /// Returns the next frame without its length prefix, or `None` if the connection is closed or the read
+    /// times out.
     pub fn receive_raw(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).ok()?;

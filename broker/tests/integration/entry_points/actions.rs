@@ -1,4 +1,4 @@
-//! The privileged actions, in each protocol that offers them. Every attempt has a resource name of its own.
+//! The privileged actions, in each protocol that supports them. Every attempt uses a unique resource name.
 
 use brokerctl::zookeeper::Zookeeper;
 use protocol::messages::*;
@@ -34,14 +34,14 @@ pub struct Action {
     pub name: &'static str,
     /// Whether a topic with the resource's name has to exist.
     pub needs_topic: bool,
-    /// Whether controller-only nodes do not serve it.
+    /// Whether only brokers serve the action, and controller-only nodes do not.
     needs_broker: bool,
-    /// Returns the error code; none if the connection was closed.
+    /// Sends the Kafka request and returns its error code, or `None` if the connection was closed.
     kafka: fn(&mut Kafka, &str) -> Option<i16>,
     http: fn(&str) -> HttpRequest,
-    /// None if the ZooKeeper port does not offer it.
+    /// `None` if the ZooKeeper port does not support the action.
     zookeeper: Option<ZookeeperAction>,
-    /// None if it changes nothing.
+    /// Checks whether the action changed the cluster. `None` for read-only actions.
     pub took_effect: Option<fn(&RunningBroker, &str) -> bool>,
 }
 
@@ -64,7 +64,7 @@ impl Action {
                 }
                 Some(error) => Outcome::Failed(error.name().to_owned()),
             },
-            Client::Zookeeper(session) => match self.zookeeper.expect("it is offered")(session, resource) {
+            Client::Zookeeper(session) => match self.zookeeper.expect("a supported action")(session, resource) {
                 Ok(()) => Outcome::Allowed,
                 Err(zookeeper::ErrorCode::NO_AUTH) => Outcome::Denied,
                 Err(error) => Outcome::Failed(format!("{error:?}")),

@@ -1,4 +1,4 @@
-//! How each identity connects to each kind of entry point.
+//! Clients for each combination of identity and entry point.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -19,9 +19,10 @@ use crate::tls::Authority;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Identity {
-    /// Presents nothing.
+    /// Presents no credentials.
     Anonymous,
-    /// Claims to be the super user, with a wrong password or token, or a certificate of another listener's CA.
+    /// Claims to be the super user, with a wrong password or token, or a certificate of another listener's
+    /// CA.
     WrongSecret,
     /// `alice`, who is authenticated and has no ACLs.
     User,
@@ -38,11 +39,12 @@ pub enum Client<'d> {
 trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
-/// A Kafka connection that carries on after a failed handshake or login, so that the broker has to refuse its requests.
+/// A Kafka connection that keeps sending after a failed handshake or login, so that the broker must reject
+/// its requests.
 pub struct Kafka(Box<dyn Stream>);
 
 impl Kafka {
-    /// Sends a request; none if the broker has closed the connection.
+    /// Sends a request. Returns `None` if the broker has closed the connection.
     pub fn call<'a, M: Request<'a>, R>(
         &mut self,
         request: &M,
@@ -87,7 +89,7 @@ fn tls(address: SocketAddr, config: &Arc<ClientConfig>) -> StreamOwned<ClientCon
     StreamOwned::new(ClientConnection::new(Arc::clone(config), name).expect("a session"), tcp(address))
 }
 
-/// `certificate` is the issuer and the common name of the client's own.
+/// `certificate` gives the issuer and the common name of the client certificate, if any.
 fn tls_config(deployment: &Deployment, certificate: Option<(&Authority, &str)>) -> Arc<ClientConfig> {
     let pem = certificate.map(|(ca, name)| issue(ca, name));
     resumption::client(&rustls::version::TLS13, &deployment.ca, pem.as_deref())
@@ -120,7 +122,7 @@ pub fn ssl(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_
     Client::Kafka(Kafka(Box::new(tls(deployment.listener(node, "SSL"), &config))))
 }
 
-/// The second connection of a client, which resumes the session of its first.
+/// Connects twice and returns the second connection, which resumes the TLS session of the first.
 pub fn ssl_resumed(deployment: &Deployment, node: Node, identity: Identity) -> Client<'_> {
     let config = tls_config(deployment, certificate_of(deployment, identity));
     let address = deployment.listener(node, "SSL");
@@ -160,7 +162,7 @@ pub fn http(deployment: &Deployment, node: Node, identity: Identity) -> Client<'
     Client::Http { node: deployment.node(node), token }
 }
 
-/// Connects from another source address, which the node takes for another host.
+/// Connects from 127.0.0.2, which the node treats as a remote host.
 pub fn from_another_host(address: SocketAddr) -> Kafka {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("a loopback address");

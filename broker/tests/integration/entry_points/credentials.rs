@@ -1,6 +1,7 @@
-//! A changed or deleted credential stops working at once: entry point × change.
+//! Tests that a changed or deleted credential is rejected immediately: entry point × change.
 //!
-//! Each row logs in, so that every cache has the old password, and prepares a second attempt, which it completes after the change.
+//! Each row logs in, so that every cache has the old password, and prepares a second attempt, which it
+//! completes after the change.
 
 use std::io::Read;
 
@@ -32,7 +33,7 @@ fn start(more: &[&str]) -> Deployment {
     Deployment::start_cluster_with(&[&settings[..], more].concat())
 }
 
-/// Sets the credentials of some mechanisms, or deletes them.
+/// Sets a user's credentials for `mechanisms`, or deletes them if `password` is `None`.
 fn alter(deployment: &Deployment, user: &str, mechanisms: &[Mechanism], password: Option<&str>) {
     let mut request = AlterUserScramCredentialsRequest::default();
     for mechanism in mechanisms {
@@ -65,7 +66,7 @@ fn handshake(kafka: &mut Kafka, mechanism: &str) {
     assert_eq!(kafka.call(&request, 1, |response| response.error_code), Some(0));
 }
 
-/// The broker's next SASL message; none if it rejects the login.
+/// Sends a SASL message and returns the broker's response, or `None` if the login is rejected.
 fn authenticate(kafka: &mut Kafka, message: &[u8]) -> Option<Vec<u8>> {
     let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
     kafka.call(&request, 2, |response| (response.error_code == 0).then(|| response.auth_bytes.to_vec()))?
@@ -105,7 +106,7 @@ fn session_of(deployment: &Deployment, opened: &Value) -> Service {
 
 /// Completes a login, and returns whether it has succeeded.
 type Attempt = Box<dyn FnOnce() -> bool>;
-/// Prepares an attempt with a user and a password that are valid.
+/// Prepares an attempt with a currently valid user and password.
 type Prepare = fn(&Deployment, &'static str, &'static str) -> Attempt;
 
 fn sasl(
@@ -153,7 +154,8 @@ const ENTRY_POINTS: &[(&str, Prepare)] = &[
     }),
 ];
 
-/// The user, who is named after the change; the mechanisms that change; and their new password.
+/// Each row has a user (named after the change), the mechanisms that change, and the new password or `None`
+/// to delete.
 const CHANGES: &[(&str, &[Mechanism], Option<&str>)] = &[
     ("both-changed", &Mechanism::ALL, Some(NEW_PASSWORD)),
     ("enabled-changed", &[ENABLED], Some(NEW_PASSWORD)),
@@ -205,7 +207,7 @@ fn a_session_ends_with_a_user_who_was_created_while_the_login_was_queued() {
     let console = service(&deployment, "admin");
     // An attempt fails if the login leaves the queue before the user exists.
     wait_until(|| {
-        // Each guess holds a place in the queue for the delay of a failed login.
+        // Each guess occupies a queue slot for the duration of the failed-login delay.
         let guess = |number| console.as_user("carol", &format!("guess {number}")).write("GET /v1/session");
         let _guesses: Vec<_> = (0..16).map(guess).collect();
         let mut login = console.as_user("carol", PASSWORD).write("POST /v1/session");

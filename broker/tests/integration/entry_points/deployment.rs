@@ -17,7 +17,7 @@ use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{TOKEN, get};
 use crate::tls::{Authority, authority};
 
-/// Of every user.
+/// The password of every user.
 pub const PASSWORD: &str = "a password";
 pub const SECURED_BROKER_ID: i32 = 2;
 const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
@@ -69,7 +69,8 @@ impl Deployment {
         Deployment::start_cluster_with(&[])
     }
 
-    /// The same, with settings that replace the broker's. With other `listeners`, the settings of single listeners are left out.
+    /// Like `start_cluster`, with overrides for the broker's settings. Overriding `listeners` also drops the
+    /// per-listener settings.
     pub fn start_cluster_with(changes: &[&str]) -> Deployment {
         let mut deployment = Deployment {
             ca: authority("cluster"),
@@ -89,7 +90,7 @@ impl Deployment {
         deployment
     }
 
-    /// Starts a further controller-only node, which forwards requests to the first.
+    /// Starts an additional controller-only node, which forwards requests to the first.
     pub fn add_controller(&self, id: i32, settings: &[&str]) -> RunningBroker {
         self.cluster.join_as_controller_with(id, settings)
     }
@@ -140,10 +141,12 @@ impl Deployment {
         running.expect("the node runs")
     }
 
-    /// The secured broker of the node's cluster, once it has all metadata committed so far. Its console shows what an action has changed.
+    /// The secured broker of the node's cluster, once it has all metadata committed so far. Its console shows
+    /// what an action has changed.
     pub fn observer(&self, node: Node) -> &RunningBroker {
         let broker = self.node(secured_broker_of(node));
-        // A response of the active controller is passed on only when the broker has caught up with it.
+        // The broker returns the active controller's response only after it has caught up with the
+        // controller.
         get(broker, "/v1/quorum");
         broker
     }
@@ -152,7 +155,7 @@ impl Deployment {
     pub fn listener(&self, node: Node, name: &str) -> SocketAddr {
         let ready = self.ready_file(node);
         let listeners = ready["listeners"].as_array().expect("a list");
-        let listener = listeners.iter().find(|listener| listener["name"] == name).expect("the node has it");
+        let listener = listeners.iter().find(|listener| listener["name"] == name).expect("the listener exists");
         listener["address"].as_str().expect("text").parse().expect("an address")
     }
 
@@ -197,7 +200,7 @@ fn user(name: &str) -> UserLine {
     UserLine { user: name.to_owned(), mechanism, credential }
 }
 
-/// Returns the path as a setting has it.
+/// Writes a file with mode 0600 and returns its path as a string.
 fn write_private(path: &Path, text: &str) -> String {
     let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).expect("written");

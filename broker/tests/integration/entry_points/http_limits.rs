@@ -1,4 +1,4 @@
-//! The HTTP ports stay within `memory`, and one client cannot lock out the others.
+//! Tests that the HTTP ports stay within `memory`, and that one client cannot lock out the others.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -31,7 +31,7 @@ const ADMIN: &str = "
     ~ GET /v1/registry/subjects/large-0/versions/1
 ";
 
-/// With the registry, the proxy and the admin port.
+/// Starts a broker with the topic `secret`, and returns it with its registry, proxy and admin ports.
 fn start() -> (RunningBroker, [Service; 3]) {
     let (broker, services) = start_in(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
     Client::new(&broker).create_topic(
@@ -56,7 +56,7 @@ fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], heade
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     batch.append(1, None, Some(value), &vec![RecordHeader { key: b"", value: None }; headers]);
     let batch = batch.build().unwrap();
-    // Like any client, it retries while the segment for a batch larger than the journal is prepared.
+    // Retry, as any client would, while the broker prepares the segment for a batch larger than the journal.
     wait_until(|| match crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch)[0].0 {
         ErrorCode::NONE => true,
         ErrorCode::KAFKA_STORAGE_ERROR => false,
@@ -64,7 +64,7 @@ fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], heade
     });
 }
 
-/// A connection from 127.0.0.`host` that has sent `text`, and whose kernel accepts little of the response.
+/// Connects from 127.0.0.`host` and sends `text`. A small receive buffer stalls the response.
 fn stalled(host: u8, to: SocketAddr, text: &str) -> TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -117,7 +117,8 @@ fn fill(broker: &RunningBroker, registry: &Service, console: &Service) {
     assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
 }
 
-/// Sends one route the largest input, input past each limit, and slow clients, 100 at full `TEST_SCALE`. Returns what it did wrong.
+/// Sends one route the largest valid input, input past each limit, and slow clients (100 at full
+/// `TEST_SCALE`). Returns the violations.
 fn load(service: &Service, method: &str, path: &str, [largest, too_dense]: &[String; 2]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut expect =
@@ -344,7 +345,8 @@ fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
     cluster.node(3).suspend();
     let (status, body) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| proxy.send(&format!("GET {path}")));
-        // Only the first fetch of a read queues, so new readers keep arriving, as fast as the broker responds.
+        // Only the first fetch of a read queues, so new readers keep arriving, as fast as the broker
+        // responds.
         let mut others = VecDeque::new();
         while !reader.is_finished() {
             others.push_front(stalled(2, proxy.address, &head("GET", path, 0)));
@@ -432,7 +434,7 @@ fn slow_uploads_that_finish_together_leave_memory_for_parsing() {
     let (most, last) = record.split_at(record.len() - 1);
     let start = head("POST", &path, record.len()).replace("HTTP/1.1", "HTTP/1.0") + most;
     let mut uploads = [(); UPLOADS].map(|()| stalled(1, proxy.address, &start));
-    // Each has given up its reservation, and holds only what it has received.
+    // Wait until each upload has released its reservation and holds only the bytes received.
     let received = (UPLOADS * most.len()) as f64 / f64::from(96 << 20);
     wait_until(|| (pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") - received).abs() < 0.001);
     uploads.iter_mut().for_each(|upload| upload.write_all(last.as_bytes()).unwrap());

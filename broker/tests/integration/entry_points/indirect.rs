@@ -1,4 +1,5 @@
-//! Aliases, name strategies and dead letters give no access that their user lacks directly. Alice has no permissions on the topic `secret`.
+//! Tests that aliases, name strategies and dead letters grant no access that the user lacks directly. Alice
+//! has no permissions on the topic `secret`.
 
 use coord::config::ConfigResourceType;
 use protocol::ErrorCode;
@@ -132,7 +133,7 @@ fn validation_errors_quote_only_the_schemas_of_their_own_topic() {
     }
 }
 
-/// Sets the dead-letter topic of the group `workers` with the request that replaces all configs.
+/// Sets the dead-letter topic of the group `workers` as Alice, with the non-incremental AlterConfigs request.
 fn replace_configs(deployment: &Deployment) -> ErrorCode {
     let resource = alter_configs::AlterConfigsResource {
         resource_type: ConfigResourceType::Group.wire(),

@@ -1,4 +1,4 @@
-//! A user who fills a memory pool of the coordinators does not lock other users out.
+//! Tests that a user who fills a memory pool of the coordinators does not lock out other users.
 
 use protocol::ErrorCode;
 use protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -24,7 +24,7 @@ fn commit(client: &mut Kafka, group: &str) -> ErrorCode {
     };
     client
         .call(&request, 9, |response| ErrorCode(response.topics[0].partitions[0].error_code))
-        .expect("answered")
+        .expect("a response")
 }
 
 fn init(client: &mut Kafka, id: &str) -> ErrorCode {
@@ -33,7 +33,7 @@ fn init(client: &mut Kafka, id: &str) -> ErrorCode {
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
-    client.call(&request, 4, |response| ErrorCode(response.error_code)).expect("answered")
+    client.call(&request, 4, |response| ErrorCode(response.error_code)).expect("a response")
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Each HTTP route, for the cluster's users. Every resource that alice must not learn about has "secret" in its name.
+//! Tests of authentication and authorization on every HTTP route. Every resource that Alice must not learn
+//! about has "secret" in its name.
 
 use std::io::Read;
 
@@ -10,7 +11,8 @@ use super::{grant, kafka};
 use crate::harness::http::TOKEN;
 use crate::harness::service::{HTTP_PORTS, Service};
 
-/// In these tables, `-` marks a request that a user without ACLs is denied, and `~` one whose response is filtered.
+/// In these tables, `-` marks a request that a user without ACLs is denied, and `~` one whose response is
+/// filtered.
 pub(super) const REGISTRY: &str = r#"
     ~ GET /
     ~ GET /v1/metadata/id
@@ -70,7 +72,7 @@ pub(super) const PROXY: &str = r#"
     - POST /v3/clusters/CLUSTER/topics/secret/records {}
 "#;
 
-/// With `?`, the super user's request fails too, because its resource does not exist.
+/// `?` is like `-`, but the super user's request fails too, because its resource does not exist.
 pub(super) const CONSOLE: &str = r#"
     ~ GET /v1/session
     ~ POST /v1/session
@@ -124,7 +126,8 @@ pub(super) const CONSOLE: &str = r#"
 
 const ACL: &str = r#"{"resource_type":"TOPIC","resource_name":"secret","pattern_type":"LITERAL","principal":"User:bob","host":"*","operation":"READ","permission":"ALLOW"}"#;
 
-/// With the registry, the proxy and the console.
+/// Starts a secured cluster with the topic `secret`, and returns it with its registry, proxy and console
+/// ports.
 pub(super) fn start() -> (Deployment, [Service; 3]) {
     let deployment =
         Deployment::start_cluster_with(&[HTTP_PORTS[0], HTTP_PORTS[1], "http_listener_name=SASL_PLAINTEXT"]);

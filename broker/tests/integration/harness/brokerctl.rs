@@ -1,4 +1,4 @@
-//! `brokerctl` as the tests type it.
+//! Helpers that run `brokerctl` command lines in the test process.
 
 use brokerctl::ctl::{Cli, run};
 use clap::Parser;
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::RunningBroker;
 
-/// Runs one command line with `input`; gives what it printed, or the exit code and the message.
+/// Runs a command line with `input` as stdin. Returns its output, or the exit code and the error message.
 pub fn try_brokerctl(broker: &RunningBroker, line: &str, input: &str) -> Result<String, (u8, String)> {
     let bootstrap = broker.kafka.to_string();
     let words = ["brokerctl", "--bootstrap", &bootstrap].into_iter().chain(line.split(' '));
@@ -16,12 +16,12 @@ pub fn try_brokerctl(broker: &RunningBroker, line: &str, input: &str) -> Result<
     Ok(String::from_utf8(out).expect("the tests print text"))
 }
 
-/// The same for a line that succeeds.
+/// Like `try_brokerctl`, but panics on failure.
 pub fn brokerctl(broker: &RunningBroker, line: &str, input: &str) -> String {
     try_brokerctl(broker, line, input).unwrap_or_else(|error| panic!("{line}: {error:?}"))
 }
 
-/// The same for a line that prints JSON.
+/// Runs a command line with `--json` and parses its output.
 pub fn json(broker: &RunningBroker, line: &str) -> Value {
     serde_json::from_str(&brokerctl(broker, &format!("--json {line}"), "")).expect("JSON")
 }
@@ -53,7 +53,7 @@ pub fn replica_counts(broker: &RunningBroker, topic: &str) -> Vec<usize> {
     replicas(broker, topic).0.iter().map(Vec::len).collect()
 }
 
-/// `1\n2\n…`
+/// Returns the numbers in `range`, one per line.
 pub fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
     range.map(|number| format!("{number}\n")).collect()
 }

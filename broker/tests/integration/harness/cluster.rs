@@ -1,4 +1,4 @@
-//! Several brokers on one machine that are one cluster.
+//! A cluster of broker processes on the local machine.
 
 use std::fmt::Display;
 use std::net::TcpListener;
@@ -7,33 +7,32 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::{RunningBroker, wait_until};
 
-/// Where a node's log goes, beside its data.
+/// The name of a node's log file, next to its data directory.
 const LOG: &str = "log";
 
 /// How many lines of each node's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;
 
-/// A secret that all nodes of a test's cluster have.
+/// The cluster secret shared by all nodes.
 pub const SECRET: &str = "the secret of a cluster in a test";
 
-/// Nodes 1 to n, each a voter and, unless it is said, a broker; killed when dropped.
+/// A cluster of nodes 1 to n, which are killed on drop. Each is a voter and, by default, also a broker.
 pub struct RunningCluster {
     dir: tempfile::TempDir,
     voters: String,
     nodes: Vec<Option<RunningBroker>>,
-    /// Flags of all nodes.
     extra: Vec<String>,
-    /// Flags of each node.
+    /// Indexed by node id minus one.
     own: Vec<Vec<String>>,
 }
 
-/// Free ports that nothing else in this process gets: each is handed out once, and all lie below the ephemeral range, from which the kernel serves port 0
-/// and outgoing connections.
+/// Allocates free ports that are unique within this process. They are below the ephemeral range, which the
+/// kernel uses for port 0 and for outgoing connections.
 pub fn free_ports(count: usize) -> Vec<u16> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 5_000;
     static HANDED_OUT: AtomicU32 = AtomicU32::new(0);
-    // Test processes that run side by side start at different ports.
+    // Concurrent test processes start at different ports.
     let start = std::process::id() % COUNT * 997;
     let next = |_| (FIRST + (start + HANDED_OUT.fetch_add(1, Ordering::Relaxed)) % COUNT) as u16;
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
@@ -42,7 +41,7 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     ports
 }
 
-/// What a node of a cluster has to be told.
+/// The flags that every cluster node requires.
 pub fn node_flags(id: impl Display, voters: &str, secret_file: &Path) -> Vec<String> {
     vec![
         format!("--node-id={id}"),
@@ -52,12 +51,12 @@ pub fn node_flags(id: impl Display, voters: &str, secret_file: &Path) -> Vec<Str
 }
 
 impl RunningCluster {
-    /// Starts `count` nodes with further settings, and waits until all are ready.
+    /// Starts `count` nodes with extra settings, and waits until all are ready.
     pub fn start(count: usize, settings: &[&str]) -> RunningCluster {
         Self::start_each(settings, vec![Vec::new(); count])
     }
 
-    /// Starts a node in each rack with further settings, and waits until all are ready.
+    /// Starts one node per rack with extra settings, and waits until all are ready.
     pub fn start_in_racks(racks: &[&str], settings: &[&str]) -> RunningCluster {
         Self::start_each(
             settings,
@@ -65,14 +64,15 @@ impl RunningCluster {
         )
     }
 
-    /// Starts `count` nodes that vote and are no brokers, with further settings of all nodes, and waits until they are ready.
+    /// Starts `count` controller-only nodes and waits until they are ready. `settings` also apply to nodes
+    /// that join later.
     pub fn start_controllers(count: usize, settings: &[&str]) -> RunningCluster {
         Self::start_each(settings, vec![vec!["--set=process_roles=controller".to_owned()]; count])
     }
 
     fn start_each(settings: &[&str], own: Vec<Vec<String>>) -> RunningCluster {
         let count = own.len();
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         std::fs::write(dir.path().join("secret"), SECRET).expect("written");
         let addresses = free_ports(count).into_iter().enumerate();
         let voters: Vec<String> =
@@ -92,26 +92,27 @@ impl RunningCluster {
         cluster
     }
 
-    /// Starts a node that takes part as a broker and does not vote, and waits until it is ready. It ends when it is dropped.
+    /// Starts a broker-only node and waits until it is ready. The caller owns the process.
     pub fn join(&self, id: i32, settings: &[&str]) -> RunningBroker {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         self.join_in(dir, id, settings)
     }
 
-    /// The same with a folder that such a node has left.
+    /// Like `join`, but in an existing directory.
     pub fn join_in(&self, dir: tempfile::TempDir, id: i32, settings: &[&str]) -> RunningBroker {
         let settings = [&["process_roles=broker", "cluster_listen=127.0.0.1:0"], settings].concat();
         self.join_with(dir, id, &self.voters, &settings)
     }
 
-    /// Starts a node that is to be a controller only, and names itself among the voters although it does not vote yet; waits until it is ready.
+    /// Starts a controller-only node and waits until it is ready. The node lists itself in
+    /// `controller_quorum_voters`, but is not a voter yet.
     pub fn join_as_controller(&self, id: i32) -> RunningBroker {
         self.join_as_controller_with(id, &[])
     }
 
-    /// The same with settings of its own.
+    /// Like `join_as_controller`, with extra settings.
     pub fn join_as_controller_with(&self, id: i32, settings: &[&str]) -> RunningBroker {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         let voters = format!("{},{id}@127.0.0.1:{}", self.voters, free_ports(1)[0]);
         self.join_with(dir, id, &voters, &[&["process_roles=controller"], settings].concat())
     }
@@ -124,12 +125,11 @@ impl RunningCluster {
         RunningBroker::start_in(dir, &flags)
     }
 
-    /// The voters, as the configuration names them.
+    /// The value of `controller_quorum_voters`.
     pub fn voters(&self) -> &str {
         &self.voters
     }
 
-    /// Where the secret is.
     pub fn secret_file(&self) -> PathBuf {
         self.dir.path().join("secret")
     }
@@ -138,7 +138,7 @@ impl RunningCluster {
         self.dir.path().join(id.to_string())
     }
 
-    /// Starts a node that does not run, and does not wait for it.
+    /// Starts a stopped node without waiting until it is ready.
     pub fn launch(&mut self, id: usize) {
         let home = self.home(id);
         std::fs::create_dir_all(&home).expect("made");
@@ -148,62 +148,61 @@ impl RunningCluster {
         self.nodes[id - 1] = Some(RunningBroker::launch_logging(&home, &flags, &home.join(LOG)));
     }
 
-    /// Starts a node that does not run, and waits until it is ready.
+    /// Starts a stopped node and waits until it is ready.
     pub fn restart(&mut self, id: usize) {
         self.launch(id);
         self.node_mut(id).wait_until_ready();
     }
 
-    /// Waits until a node is ready that was launched.
+    /// Waits until a launched node is ready.
     pub fn wait_until_ready(&mut self, id: usize) {
         self.node_mut(id).wait_until_ready();
     }
 
-    /// Whether a node that runs serves clients.
+    /// Whether a running node is ready to serve clients.
     pub fn is_ready(&self, id: usize) -> bool {
         self.node(id).ready_file.exists()
     }
 
-    /// A node's data directory.
     pub fn data_dir(&self, id: usize) -> PathBuf {
         self.home(id).join("data")
     }
 
-    /// A node that does not run loses everything that it has on its disk.
+    /// Deletes the data directory of a stopped node.
     pub fn wipe(&self, id: usize) {
-        std::fs::remove_dir_all(self.data_dir(id)).expect("it was there");
+        std::fs::remove_dir_all(self.data_dir(id)).expect("the directory exists");
     }
 
-    /// What a node that runs has logged.
+    /// Returns a node's log, including that of earlier runs.
     pub fn log(&self, id: usize) -> String {
         std::fs::read_to_string(self.home(id).join(LOG)).unwrap_or_default()
     }
 
-    /// Kills a node without warning.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, id: usize) {
-        drop(self.nodes[id - 1].take().expect("it runs"));
+        drop(self.nodes[id - 1].take().expect("the node is running"));
     }
 
-    /// Stops a node in good order; its exit code.
+    /// Stops a node with SIGTERM and returns its exit code.
     pub fn terminate(&mut self, id: usize) -> Option<i32> {
-        self.nodes[id - 1].take().expect("it runs").terminate()
+        self.nodes[id - 1].take().expect("the node is running").terminate()
     }
 
-    /// A node that runs.
+    /// Panics if the node is not running.
     pub fn node(&self, id: usize) -> &RunningBroker {
-        self.nodes[id - 1].as_ref().expect("it runs")
+        self.nodes[id - 1].as_ref().expect("the node is running")
     }
 
     fn node_mut(&mut self, id: usize) -> &mut RunningBroker {
-        self.nodes[id - 1].as_mut().expect("it runs")
+        self.nodes[id - 1].as_mut().expect("the node is running")
     }
 
-    /// The nodes that run.
+    /// The ids of the running nodes.
     pub fn running(&self) -> Vec<usize> {
         (1..=self.nodes.len()).filter(|id| self.nodes[id - 1].is_some()).collect()
     }
 
-    /// Waits until a condition holds on every node that runs.
+    /// Waits until `condition` has held on each running node in turn.
     pub fn wait_everywhere(&self, mut holds: impl FnMut(&RunningBroker) -> bool) {
         for id in self.running() {
             wait_until(|| holds(self.node(id)));

@@ -1,4 +1,4 @@
-//! Requests to the admin port, as the console sends them.
+//! An HTTP client for the console's API on the admin port.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::{DEADLINE, RunningBroker};
 
-/// An answer.
 pub struct Answer {
     pub status: u16,
+    /// The status line and the headers, in lower case.
     pub head: String,
     pub body: Vec<u8>,
 }
@@ -21,7 +21,7 @@ impl Answer {
     }
 }
 
-/// One request with these headers; `Host` is added if none of them is it.
+/// Sends one request. Adds `Host` and `Authorization` unless `headers` has them.
 pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], body: &str) -> Answer {
     let mut stream = TcpStream::connect(broker.admin).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
@@ -36,32 +36,32 @@ pub fn http(broker: &RunningBroker, method: &str, path: &str, headers: &[&str], 
     headers.iter().for_each(|header| head += &format!("{header}\r\n"));
     write!(stream, "{head}\r\n{body}").expect("sent");
     let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("answered");
+    stream.read_to_end(&mut answer).expect("a response");
     let end = answer.windows(4).position(|window| window == b"\r\n\r\n").expect("a head");
     let head = String::from_utf8(answer[..end].to_vec()).expect("text").to_ascii_lowercase();
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     Answer { status, head, body: answer.split_off(end + 4) }
 }
 
-/// Sent with each request that has no other.
+/// The admin token, which is sent unless a request has its own `Authorization` header.
 pub const TOKEN: &str = "the token of tests";
-/// Sent with changes.
+/// The header for requests with a JSON body.
 pub const JSON: &str = "Content-Type: application/json";
 
-/// What is there, as JSON.
+/// Sends a GET request, asserts status 200 and returns the JSON body.
 pub fn get(broker: &RunningBroker, path: &str) -> Value {
     let answer = http(broker, "GET", path, &[], "");
     assert_eq!(answer.status, 200, "{path}: {}", String::from_utf8_lossy(&answer.body));
     answer.json()
 }
 
-/// Status and answer.
+/// Sends a POST request, and returns the status and the JSON body.
 pub fn post(broker: &RunningBroker, path: &str, body: &Value) -> (u16, Value) {
     let answer = http(broker, "POST", path, &[JSON], &body.to_string());
     (answer.status, answer.json())
 }
 
-/// The status.
+/// Sends a DELETE request and returns the status.
 pub fn delete(broker: &RunningBroker, path: &str) -> u16 {
     http(broker, "DELETE", path, &[], "").status
 }

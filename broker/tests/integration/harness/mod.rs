@@ -1,4 +1,4 @@
-//! Starts the real binary on free ports and a temporary folder, and stops it.
+//! The test harness: runs the broker binary on free ports in a temporary directory.
 
 pub mod brokerctl;
 pub mod cluster;
@@ -11,13 +11,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Nothing that a test waits for takes so long, unless it is broken.
+/// The timeout of every wait in the tests. Reaching it means a failure.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// As many shards as a test needs at most: on a machine with more cores the memory would have to grow with them.
+/// The maximum number of shards of a test broker. Without it, the memory setting would have to grow with the
+/// machine's cores.
 const SHARDS_MAX: usize = 2;
 
-/// The binary with free ports and everything in `dir`, which lies on a disk; on one or two of the cores that this process may use.
+/// A command that runs the broker on free ports and on up to two of the allowed cores. All files go in `dir`,
+/// which must be on a disk.
 pub fn broker_command(dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
     command.args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--memory", "512M"]);
@@ -25,13 +27,14 @@ pub fn broker_command(dir: &Path) -> Command {
     let mut cores = broker_runtime::cores::allowed().expect("the affinity mask is readable");
     cores.truncate(SHARDS_MAX);
     command.env("BROKER_CORES", cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","));
-    // By default a start writes 128 MiB of zeros for each shard, and a new group waits for 3 s. Flags override these.
+    // By default, startup writes 128 MiB of zeros per shard, and a new group waits for 3 s. Flags override
+    // these variables.
     command.envs([("BROKER_JOURNAL_FILE_BYTES", "4MiB"), ("BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")]);
     command.stdout(Stdio::null()).stderr(Stdio::piped());
     command
 }
 
-/// The same command under a limit as `ulimit` takes it, such as `-n 512`.
+/// Wraps `command` in a shell that first runs `ulimit` with `limit`, such as `-n 512`.
 pub fn with_limit(command: &Command, limit: &str) -> Command {
     let mut limited = Command::new("sh");
     limited.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]);
@@ -40,12 +43,12 @@ pub fn with_limit(command: &Command, limit: &str) -> Command {
     limited
 }
 
-/// A broker that accepts clients; killed when dropped.
+/// A broker process, which is killed on drop.
 pub struct RunningBroker {
     child: Child,
-    /// Where Kafka clients connect.
+    /// The address of the Kafka listener.
     pub kafka: SocketAddr,
-    /// Where HTTP is served.
+    /// The address of the admin HTTP port.
     pub admin: SocketAddr,
     /// Exists while the broker is ready.
     pub ready_file: PathBuf,
@@ -53,13 +56,13 @@ pub struct RunningBroker {
 }
 
 impl RunningBroker {
-    /// Starts one with further flags on a fresh folder.
+    /// Starts a broker with extra flags in a new temporary directory, and waits until it is ready.
     pub fn start(flags: &[&str]) -> RunningBroker {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
         Self::start_in(dir, flags)
     }
 
-    /// Starts one on a folder that exists, which it takes over.
+    /// Starts a broker in an existing directory, and waits until it is ready.
     pub fn start_in(dir: tempfile::TempDir, flags: &[&str]) -> RunningBroker {
         let mut broker = Self::launch_in(dir, flags);
         broker.wait_until_ready();
@@ -73,7 +76,7 @@ impl RunningBroker {
         broker
     }
 
-    /// Starts one on a folder that somebody else keeps, and does not wait until it is ready.
+    /// Starts a broker in a directory that the caller owns, without waiting until it is ready.
     pub fn launch_at(dir: &Path, flags: &[&str]) -> RunningBroker {
         Self::launch(broker_command(dir).args(flags), dir)
     }
@@ -82,28 +85,29 @@ impl RunningBroker {
     pub fn launch(command: &mut Command, dir: &Path) -> RunningBroker {
         let ready_file = dir.join("ready.json");
         let _ = std::fs::remove_file(&ready_file);
-        let mut child = command.spawn().expect("it starts");
+        let mut child = command.spawn().expect("the broker starts");
         if let Some(log) = child.stderr.take() {
             // The test runner captures this, and shows it if the test fails.
             let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
             std::thread::spawn(|| lines.for_each(|line| eprintln!("{}", String::from_utf8_lossy(&line))));
         }
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        // It is killed also if it does not become ready.
+        // Construct the value before the addresses are known, so that a broker that never becomes ready is
+        // killed too.
         RunningBroker { child, kafka: unknown, admin: unknown, ready_file, dir: None }
     }
 
-    /// The same, with its log in a file. Relative paths in `flags` start at `dir`.
+    /// Like `launch_at`, but appends the log to a file. Paths in `flags` are relative to `dir`.
     pub fn launch_logging(dir: &Path, flags: &[&str], log: &Path) -> RunningBroker {
         let log = std::fs::File::options().create(true).append(true).open(log).expect("a file for the log");
         Self::launch(broker_command(dir).args(flags).current_dir(dir).stderr(log), dir)
     }
 
-    /// Waits until it accepts clients, and learns its addresses.
+    /// Waits for the ready file and reads the broker's addresses from it.
     pub fn wait_until_ready(&mut self) {
         wait_until(|| {
-            if let Some(status) = self.child.try_wait().expect("it can be asked") {
-                panic!("the broker has ended: {status}");
+            if let Some(status) = self.child.try_wait().expect("the process status") {
+                panic!("the broker has exited: {status}");
             }
             self.ready_file.exists()
         });
@@ -113,19 +117,18 @@ impl RunningBroker {
         (self.kafka, self.admin) = (address("kafka"), address("admin"));
     }
 
-    /// Whether the process has ended.
     pub fn has_ended(&mut self) -> bool {
-        self.child.try_wait().expect("it can be asked").is_some()
+        self.child.try_wait().expect("the process status").is_some()
     }
 
-    /// Sends SIGTERM and waits for the end; the exit code.
+    /// Sends SIGTERM, waits for the process to exit and returns its exit code.
     pub fn terminate(mut self) -> Option<i32> {
         self.stop()
     }
 
-    /// Like [`RunningBroker::terminate`], and hands back the folder for another start.
+    /// Like [`RunningBroker::terminate`], but also returns the directory for a restart.
     pub fn terminate_keeping_data(mut self) -> (Option<i32>, tempfile::TempDir) {
-        (self.stop(), self.dir.take().expect("handed back once"))
+        (self.stop(), self.dir.take().expect("the broker owns its directory"))
     }
 
     fn signal(&self, signal: &str) {
@@ -137,7 +140,7 @@ impl RunningBroker {
         self.signal("-TERM");
         let mut code = None;
         wait_until(|| {
-            self.child.try_wait().expect("it can be asked").is_some_and(|status| {
+            self.child.try_wait().expect("the process status").is_some_and(|status| {
                 code = status.code();
                 true
             })
@@ -145,7 +148,8 @@ impl RunningBroker {
         code
     }
 
-    /// Stops it with SIGSTOP. Its ports stay open, so the controller does not fence it at once.
+    /// Suspends the process with SIGSTOP. Its ports stay open, so the controller does not fence it
+    /// immediately.
     pub fn suspend(&self) {
         self.signal("-STOP");
         // The signal reaches one thread first, and the others keep serving until that one is scheduled.
@@ -158,43 +162,42 @@ impl RunningBroker {
         });
     }
 
-    /// Continues it after [`Self::suspend`].
+    /// Resumes the process after [`Self::suspend`].
     pub fn resume(&self) {
         self.signal("-CONT");
     }
 
-    /// Kills it without warning and hands back the folder for another start.
+    /// Sends SIGKILL and returns the directory for a restart.
     pub fn kill(mut self) -> tempfile::TempDir {
         self.child.kill().expect("killed");
         self.child.wait().expect("gone");
-        self.dir.take().expect("handed back once")
+        self.dir.take().expect("the broker owns its directory")
     }
 
-    /// The sum of one of its metrics over all labels.
+    /// Scrapes the broker and returns the sum of a metric over all labels.
     pub fn metric(&self, name: &str) -> f64 {
         sum_of(&self.http_get("/metrics").1, name)
     }
 
-    /// One HTTP request; status and body.
+    /// Sends a GET request to the admin port, and returns the status and the body.
     pub fn http_get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.admin).expect("connected");
         stream.set_read_timeout(Some(DEADLINE)).expect("set");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("sent");
         let mut text = String::new();
-        stream.read_to_string(&mut text).expect("answered");
+        stream.read_to_string(&mut text).expect("a response");
         let (head, body) = text.split_once("\r\n\r\n").expect("a head");
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
         (status, body.to_owned())
     }
 
-    /// The highest resident memory that the process has had.
+    /// The peak resident set size of the process (`VmHWM`).
     pub fn peak_resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
         line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
     }
 
-    /// The process's resident memory.
     pub fn resident_bytes(&self) -> u64 {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("it runs");
         statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number")
@@ -216,23 +219,24 @@ pub fn wait_until(mut holds: impl FnMut() -> bool) {
     // Many conditions run brokerctl, which would take the brokers' CPU time at a fixed short interval.
     let mut interval = Duration::from_millis(5);
     while !holds() {
-        assert!(Instant::now() < deadline, "what the test waits for has not happened");
+        assert!(Instant::now() < deadline, "timed out waiting for a condition");
         std::thread::sleep(interval);
         interval = (interval * 3 / 2).min(Duration::from_millis(100));
     }
 }
 
-/// Metrics that only a broker of a cluster has, and some only while it leads something that others follow.
+/// Metrics that only brokers of a cluster export, some of them only while they lead a partition with
+/// followers.
 pub const METRICS_OF_A_CLUSTER: [&str; 3] = [
     "broker_replication_follower_max_behind_ms",
     "broker_replication_follower_max_lag",
     "kafka_server_replicafetchermanager_max_lag",
 ];
 
-/// The metric that only a broker with certificates has: the walk of docs/security.md looks for it.
+/// A metric that only brokers with certificates export. The walkthrough of docs/security.md checks it.
 pub const METRIC_OF_TLS: &str = "broker_certificate_expiry_seconds";
 
-/// Whether there is a metric of this name.
+/// Whether the metrics page declares the metric `name`.
 pub fn has_metric(metrics: &str, name: &str) -> bool {
     metrics.lines().any(|line| line.starts_with(&format!("# TYPE {name} ")))
 }

@@ -1,4 +1,4 @@
-//! Requests to any HTTP port, and tables of them.
+//! A client for any of the broker's HTTP ports, with table-driven assertions.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::{DEADLINE, RunningBroker};
 
-/// Settings that open the registry and the proxy.
+/// Settings that enable the schema registry and the HTTP proxy.
 pub const HTTP_PORTS: [&str; 2] = ["schema_registry_listen=127.0.0.1:0", "http_proxy_listen=127.0.0.1:0"];
 
-/// A port, and the headers of all requests to it.
+/// A client for one HTTP port, with headers that it adds to every request.
 #[derive(Clone)]
 pub struct Service {
     pub address: SocketAddr,
@@ -27,7 +27,7 @@ impl Service {
         Service { address, headers: "Content-Type: application/json\r\n".to_owned() }
     }
 
-    /// The header takes precedence over earlier ones.
+    /// Returns a copy with an extra header, which takes precedence over earlier ones.
     pub fn with(&self, header: &str) -> Service {
         Service { address: self.address, headers: format!("{header}\r\n{}", self.headers) }
     }
@@ -70,7 +70,7 @@ impl Service {
         (head, stream)
     }
 
-    /// The status and the body, which is a string unless it is JSON.
+    /// Sends a request and returns the status and the body. A body that is not JSON is returned as a string.
     pub fn send(&self, request: &str) -> (u16, Value) {
         let ((status, mut stream), mut body) = (self.open(request), String::new());
         stream.read_to_string(&mut body).expect("text");
@@ -84,7 +84,8 @@ impl Service {
         body
     }
 
-    /// Each line is `REQUEST => JSON`, whose objects may omit fields, or `REQUEST => !CODE [TEXT]` for an error.
+    /// Each line is `REQUEST => JSON`, whose objects may omit fields, or `REQUEST => !CODE [TEXT]` for an
+    /// error.
     #[track_caller]
     pub fn expect(&self, table: &str) {
         let mut wrong = Vec::new();

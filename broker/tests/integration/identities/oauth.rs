@@ -1,4 +1,5 @@
-//! OAUTHBEARER accepts the tokens that Kafka accepts. The expectations come from `tests/fixtures/Tokens.java`.
+//! Tests that OAUTHBEARER accepts the same tokens as Kafka. The expectations come from
+//! `tests/fixtures/Tokens.java`.
 
 use aws_lc_rs::hmac;
 use base64::Engine;
@@ -13,9 +14,9 @@ use super::{authenticate, begin_login, launch};
 use crate::harness::RunningBroker;
 use crate::tls::{folder, write};
 
-/// A key set with a further member, `tokens`.
+/// A JSON Web Key Set with an extra member, `tokens`, that holds the test cases.
 const FIXTURE: &str = include_str!("../../fixtures/tokens.json");
-/// Tokens without `iat` have always been accepted.
+/// The cases that differ from Kafka. Tokens without `iat` are accepted, as in earlier releases.
 const DIFFERENCES: [&str; 1] = ["iat absent"];
 
 fn cases() -> Vec<Value> {
@@ -143,7 +144,7 @@ fn a_token_with_any_character_changed_or_cut_off_is_rejected() {
             changed.replace_range(index..=index, character);
             assert!(changed == token || validator.check(&changed, 2000).is_err(), "{index}: {character:?}");
         }
-        assert!(validator.check(&token[..index], 2000).is_err(), "cut at {index}");
+        assert!(validator.check(&token[..index], 2000).is_err(), "truncated at {index}");
     }
 }
 

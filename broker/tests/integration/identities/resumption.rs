@@ -1,4 +1,4 @@
-//! A resumed TLS session is accepted only where a full handshake would be.
+//! Tests that a resumed TLS session is accepted only where a full handshake would be.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -94,7 +94,8 @@ pub fn far_future() -> OffsetDateTime {
     date_time_ymd(4000, 1, 1)
 }
 
-/// A broker whose listeners A and B require certificates of their own CA, and whose third listener has SASL_SSL.
+/// A broker whose listeners A and B require certificates of their own CA, and whose third listener has
+/// SASL_SSL.
 fn start(dir: &Path, [first, second]: [&Authority; 2]) -> (RunningBroker, [SocketAddr; 3]) {
     let file = |name: &str, text: String| write(dir, name, &text).display().to_string();
     let settings = [

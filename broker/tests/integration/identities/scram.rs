@@ -1,4 +1,4 @@
-//! SCRAM does not reveal which users exist, and checks the whole exchange.
+//! Tests that SCRAM does not reveal which users exist, and verifies the whole exchange.
 
 use std::path::Path;
 
@@ -13,7 +13,8 @@ use crate::tls::folder;
 
 const ITERATIONS: u32 = 8192;
 
-/// A broker with the user alice, as `brokerctl user hash --iterations 8192` creates her.
+/// Starts a broker with the user alice, whose credentials are like those of
+/// `brokerctl user hash --iterations 8192`.
 fn start(dir: &Path) -> RunningBroker {
     let lines = Mechanism::ALL.map(|mechanism| {
         let salt = Uuid::new_v4().as_bytes().to_vec();
@@ -34,7 +35,7 @@ fn field<'m>(message: &'m str, name: &str) -> &'m str {
     message.split(',').find_map(|field| field.strip_prefix(name)).expect("a field of the challenge")
 }
 
-/// The salt and iteration count in the response to a first message.
+/// Sends a client-first message, and returns the salt and iteration count of the challenge.
 fn challenge(broker: &RunningBroker, mechanism: Mechanism, first: &str) -> (Vec<u8>, u32) {
     let challenge = authenticate(&mut begin_login(broker, mechanism.name()), first.as_bytes());
     let challenge = challenge.expect("a challenge");
@@ -56,7 +57,7 @@ fn the_challenges_of_unknown_users_look_like_those_of_known_users() {
             assert_eq!((version, *iterations), (Ok(4), ITERATIONS), "{user}");
         }
         let as_token = challenge(broker, Mechanism::Sha256, &format!("{first},tokenauth=true"));
-        assert_ne!(as_token.0, both[0].0, "{user} is no token");
+        assert_ne!(as_token.0, both[0].0, "{user} is not a token");
         both
     };
     let users = ["alice", "bob", "carol"];

@@ -1,4 +1,4 @@
-//! Certificate subjects are named as by the JDK, and ACLs apply under every spelling.
+//! Tests that certificate subjects are formatted as in the JDK, and that ACLs apply under every spelling.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! A certificate that is itself in a truststore is trusted, by the broker and by the tools.
+//! Tests that the broker and the tools trust a certificate that is itself in their truststore.
 
 use brokerctl::client::{Connection, Connector};
 use client_security::settings::Tls;
@@ -11,7 +11,7 @@ use super::resumption::{client, crl, far_future, handshake, issue};
 use crate::harness::DEADLINE;
 use crate::tls::{Authority, authority, certificate, folder, write};
 
-/// What `openssl req -x509` sets.
+/// The basic constraints that `openssl req -x509` sets.
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
 fn self_signed(name: &str, is_ca: IsCa, last_year: i32) -> Authority {
@@ -30,7 +30,8 @@ fn a_client_certificate_in_the_truststore_is_trusted_but_issues_others_only_as_a
     let (dir, ca, unlisted) = (folder(), authority("ca"), authority("unlisted"));
     let (openssl, keytool) = (self_signed("openssl", CA, 4000), self_signed("keytool", IsCa::NoCa, 4000));
     let leaf = self_signed("leaf", IsCa::ExplicitNoCa, 4000);
-    // The description, the certificate with its key, whether it is in the truststore, and whether it is accepted.
+    // The description, the certificate with its key, whether it is in the truststore, and whether it is
+    // accepted.
     let cases = [
         ("self-signed with CA:TRUE", with_key(&openssl), true, true),
         ("self-signed without constraints", with_key(&keytool), true, true),

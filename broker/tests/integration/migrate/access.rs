@@ -1,4 +1,5 @@
-//! The ACLs that `brokerctl migrate` copies. Those that only Kafka accepts are tested in `tools/compat/credentials`.
+//! Tests of the ACLs that `brokerctl migrate` copies. Those that only Kafka accepts are tested in
+//! `tools/compat/credentials`.
 
 use crate::harness::RunningBroker;
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};

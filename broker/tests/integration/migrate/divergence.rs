@@ -1,4 +1,5 @@
-//! A source that loses records after they were copied, and takes others at their offsets.
+//! Tests of a source that loses records after they were copied, and then appends different ones at the same
+//! offsets.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +15,7 @@ use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::{RunningBroker, broker_command, wait_until};
 use crate::transactions::producer::{Producer, Protocol, ends};
 
-/// A source cluster whose disk can return to an earlier state, and a target.
+/// A source cluster whose disk can be rolled back to a snapshot, and a target cluster.
 struct Clusters {
     old: Option<RunningBroker>,
     new: RunningBroker,
@@ -31,7 +32,7 @@ impl Clusters {
         clusters.start_source(None);
         brokerctl(clusters.old(), &format!("topic create t{topic_options}"), "");
         clusters.produce(&numbers(1..=50));
-        assert_eq!(clusters.old.take().expect("it runs").terminate(), Some(0));
+        assert_eq!(clusters.old.take().expect("the source is running").terminate(), Some(0));
         let (data, snapshot) = (clusters.dir.path().join("data"), clusters.dir.path().join("snapshot"));
         copy_directory(&data, &snapshot);
         clusters.start_source(None);
@@ -39,7 +40,7 @@ impl Clusters {
         clusters
     }
 
-    /// Starts the source at its own address, or at `port`.
+    /// Starts the source on `port`, or by default at `self.address`.
     fn start_source(&mut self, port: Option<u16>) {
         let address = port.map_or(self.address.clone(), |port| format!("127.0.0.1:{port}"));
         let template = broker_command(self.dir.path());
@@ -54,14 +55,15 @@ impl Clusters {
     }
 
     fn old(&self) -> &RunningBroker {
-        self.old.as_ref().expect("it runs")
+        self.old.as_ref().expect("the source is running")
     }
 
     fn produce(&self, lines: &str) {
         brokerctl(self.old(), "produce t --partition 0 --key k", lines);
     }
 
-    /// The source loses offsets 50 and later. A running migration sees it again only after `then`.
+    /// Rolls the source back, so that it loses offsets 50 and later. A running migration cannot reach it
+    /// until `while_hidden` has returned.
     fn lose_tail(&mut self, then: impl FnOnce(&Clusters)) {
         self.old = None;
         let data = self.dir.path().join("data");
@@ -69,7 +71,7 @@ impl Clusters {
         copy_directory(&self.dir.path().join("snapshot"), &data);
         self.start_source(Some(0));
         then(self);
-        assert_eq!(self.old.take().expect("it runs").terminate(), Some(0));
+        assert_eq!(self.old.take().expect("the source is running").terminate(), Some(0));
         self.start_source(None);
     }
 
@@ -151,7 +153,7 @@ fn a_running_migration_detects_records_that_were_replaced_while_it_was_disconnec
         let checkpoints = try_brokerctl(&clusters.new, "--json group describe __brokerctl_migrate", "");
         checkpoints.is_ok_and(|text| text.contains("\"t\""))
     });
-    // A batch begins where the copy ends, so the fetch itself notices nothing.
+    // A batch starts exactly at the copy's end offset, so the fetch alone cannot detect the divergence.
     clusters.lose_tail(|clusters| {
         clusters.produce(&numbers(201..=250));
         clusters.produce(&numbers(251..=260));

@@ -1,4 +1,4 @@
-//! The registry on three nodes.
+//! Tests of the schema registry and the HTTP proxy on a cluster.
 
 use std::io::BufRead;
 
@@ -43,7 +43,8 @@ fn concurrent_registrations_get_distinct_ids_that_outlive_any_node() {
     registry(cluster.node(3)).expect("GET /schemas/ids/31 => !500");
 }
 
-/// A controller, and the registry's leader with its id and its two followers. Subject `a` has id 1.
+/// Starts a controller and three brokers. Returns the controller's cluster, the registry's leader with its
+/// node id, and the two followers. Subject `a` has schema id 1.
 fn leader_and_followers() -> (RunningCluster, (i32, RunningBroker), Vec<RunningBroker>) {
     let cluster = RunningCluster::start_controllers(1, &[]);
     let mut brokers: Vec<_> = (2..=4).map(|id| cluster.join(id, &HTTP_PORTS)).collect();
@@ -119,7 +120,8 @@ fn a_controller_without_a_quorum_does_not_report_the_registry_as_empty() {
 #[test]
 fn a_leader_that_restarts_without_its_followers_serves_the_committed_ids() {
     let (cluster, (id, leader), followers) = leader_and_followers();
-    // A later batch shows that id 1 is committed. That of `c` is not appended if the followers are fenced first.
+    // A later batch proves that id 1 is committed. The batch of `c` is not appended if the followers are
+    // fenced first.
     wait_until(|| registry(&leader).send(&registration("b", "JSON", "{}")).0 == 200);
     followers.iter().for_each(RunningBroker::suspend);
     assert_eq!(registry(&leader).send(&registration("c", "JSON", "true")).0, 500);

@@ -1,4 +1,5 @@
-//! Debezium's change events for a table with every column type, through each of Connect's converters.
+//! Tests of Debezium's change events for a table with every column type, through each of Connect's
+//! converters.
 
 use serde_json::Value;
 

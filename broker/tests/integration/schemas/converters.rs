@@ -11,7 +11,7 @@ pub const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
 
 #[derive(Clone)]
 pub enum Kind {
-    /// With its name in Connect, such as `int8`.
+    /// A primitive type, by its name in Connect, such as `int8`.
     Primitive(&'static str),
     Array(Box<Schema>),
     Map(Box<[Schema; 2]>),
@@ -21,7 +21,7 @@ pub enum Kind {
 #[derive(Clone)]
 pub struct Schema {
     pub kind: Kind,
-    /// Empty if it has none.
+    /// Empty for an unnamed schema.
     pub name: &'static str,
     pub is_optional: bool,
     pub parameters: &'static [(&'static str, &'static str)],
@@ -31,7 +31,7 @@ pub struct Schema {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Converter {
     Avro,
-    /// With `object.additional.properties=false`, without which no column can be added.
+    /// JSON Schema with `object.additional.properties=false`, without which no column can be added.
     Json,
     Protobuf(Nullables),
 }
@@ -111,7 +111,7 @@ impl Schema {
         Schema { is_optional: true, ..self }
     }
 
-    /// Those of a struct, or of a map's entry.
+    /// The fields of a struct, or the key and value of a map entry.
     fn fields(&self) -> Vec<(String, Schema)> {
         match &self.kind {
             Kind::Struct(fields) => fields.clone(),
@@ -122,7 +122,8 @@ impl Schema {
         }
     }
 
-    /// What both Avro and JSON Schema add to a type. They have different keys for the name and the default.
+    /// Adds the Connect annotations that Avro and JSON Schema share. The two formats use different keys for
+    /// the name and the default.
     fn annotate(&self, json: &mut Value, name_key: &str, default_key: &str) {
         if !self.name.is_empty() {
             (json[name_key], json["connect.version"]) = (self.name.into(), 1.into());
@@ -239,7 +240,7 @@ impl ProtoFile {
         format!("message {name} {{\n{lines}\n{nested}}}\n")
     }
 
-    /// A message is defined where it is first used.
+    /// Returns the Protobuf type of `schema`. A message is defined in `nested` on its first use.
     fn type_name(&mut self, schema: &Schema, nested: &mut String) -> String {
         let (import, name) = match (&schema.kind, schema.name) {
             (_, DECIMAL) => ("confluent/type/decimal", "confluent.type.Decimal".to_owned()),

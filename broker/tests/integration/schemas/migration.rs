@@ -1,4 +1,4 @@
-//! The schemas in `brokerctl migrate`.
+//! Tests of how `brokerctl migrate` copies schemas.
 
 use super::transfer::{IMPORTED, write_foreign_topic};
 use super::*;

@@ -1,4 +1,4 @@
-//! Records over HTTP.
+//! Tests of the HTTP proxy, and of the audit log of HTTP changes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -195,7 +195,8 @@ fn a_throttled_reader_is_not_at_the_end_of_the_log_and_keeps_its_cursor() {
     proxy.ok(&format!("POST /v1/topics/t/records {}", "x".repeat(500_000)));
     brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=100", "");
     proxy.ok("GET /v1/topics/t/records");
-    // A change of the quota ends the wait in the HTTP layer, so the next fetch reaches the shard and is throttled there.
+    // A change of the quota ends the wait in the HTTP layer, so the next fetch reaches the shard and is
+    // throttled there.
     brokerctl(&broker, "quota set --client-id http-proxy consumer_byte_rate=101", "");
     proxy.expect("GET /v1/topics/t/records => !429 THROTTLING_QUOTA_EXCEEDED");
     // 500,000 bytes at about 100 per second, whether the request ends in the HTTP layer or in the shard.

@@ -1,4 +1,4 @@
-//! Validation, and decoded records in brokerctl and the console.
+//! Tests of schema validation, and of record decoding in brokerctl and the console.
 
 use protocol::ErrorCode;
 use protocol::records::{BatchBuilder, BatchOptions};
@@ -72,7 +72,7 @@ fn the_retry_of_a_stored_batch_succeeds_after_its_schema_is_deleted() {
     registry(&broker).ok(&registration("t-value", "AVRO", ORDER));
     assert_eq!(produce(&broker, 0), (ErrorCode::NONE, 0));
     registry(&broker).ok("DELETE /subjects/t-value");
-    // The restart makes it forget that it has accepted the id.
+    // The restart clears the cache of accepted schema ids.
     let broker = RunningBroker::start_in(broker.kill(), &FLAGS);
     assert_eq!(produce(&broker, 0), (ErrorCode::NONE, 0));
     assert_eq!(produce(&broker, 1).0, ErrorCode::INVALID_RECORD);

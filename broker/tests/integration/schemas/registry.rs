@@ -1,4 +1,4 @@
-//! Confluent's REST API on one node.
+//! Tests of Confluent's Schema Registry REST API on one node.
 
 use super::*;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};

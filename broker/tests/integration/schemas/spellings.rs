@@ -1,9 +1,10 @@
-//! One schema has one id, however it is spelled.
+//! Tests that equivalent spellings of a schema share one id.
 
 use super::*;
 use crate::harness::brokerctl::brokerctl;
 
-/// The type, a file, and the text that Confluent's Java library makes of it.
+/// Each row has the schema type, the text of a source file, and the text that Confluent's Java library prints
+/// for it.
 const SPELLINGS: [(&str, &str, &str); 3] = [
     (
         "AVRO",
@@ -19,7 +20,8 @@ const SPELLINGS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// Subject `first` has the schema with this id already.
+/// Asserts that a lookup and a registration of `text` both find the schema that `subject` already has under
+/// `id`.
 fn assert_found(broker: &RunningBroker, kind: &str, text: &str, first: &str, id: i32) {
     let registration_again = registration(first, kind, text);
     let lookup = registration_again.replacen("/versions", "", 1);

@@ -1,4 +1,4 @@
-//! Java clients up to 6.1.1 fail on response fields that they do not know.
+//! Tests of responses to Java clients up to 6.1.1, which fail on unknown fields.
 
 use serde_json::Value;
 

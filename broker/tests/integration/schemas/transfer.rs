@@ -1,4 +1,4 @@
-//! Import and export.
+//! Tests of schema import and export.
 
 use super::*;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
@@ -37,8 +37,8 @@ fn files_and_urls_keep_ids_and_deleted_versions() {
     registry(&used).expect(r#"GET /subjects?deleted=true => ["own"]"#);
 }
 
-/// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, a write that lost a race, and an
-/// invalid version that was deleted.
+/// Writes the topic of another registry: one live version with id 41, a deleted one with id 42, a write that
+/// lost a race, and an invalid version that was deleted.
 pub fn write_foreign_topic(broker: &RunningBroker) {
     brokerctl(broker, "topic create _schemas --partitions 1 --config cleanup.policy=compact", "");
     let version = |number: i32| {

@@ -1,8 +1,8 @@
-//! The bucket outlives a catalog that is damaged, lost or outdated.
+//! Tests that tiered records survive a damaged, lost or outdated catalog.
 
 use super::*;
 
-/// With restore points, and with nothing but the chunks.
+/// Settings that enable and disable restore points. Without them, only the chunks can rebuild the catalog.
 const POINTS: [&str; 2] = ["restore_point_interval_ms=200", "restore_point_interval_ms=0"];
 
 fn catalog_directories(data: &Path) -> Vec<PathBuf> {
@@ -13,7 +13,7 @@ fn catalog_directories(data: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Stops the broker, damages its catalog, and does what the health check then advises.
+/// Stops the broker, damages its catalog, restarts it and runs the advised `log repair`.
 fn repaired_after(broker: RunningBroker, flags: &[&str], damage: impl Fn(&Path)) -> RunningBroker {
     let (_, dir) = broker.terminate_keeping_data();
     catalog_directories(&dir.path().join("data")).iter().for_each(|directory| damage(directory));
@@ -124,7 +124,7 @@ fn a_sole_replica_that_loses_its_disk_continues_after_the_newest_point() {
     await_point(broker, true);
     drop(leader);
     let _leader = cluster.join(2, &[]);
-    // The catalog may have had partitions there too.
+    // The lost disk may also have held catalog partitions.
     wait_until(|| {
         drop(try_brokerctl(broker, "partition elect packed both __remote_logs --unclean", ""));
         try_brokerctl(broker, "cluster --check", "").is_ok()

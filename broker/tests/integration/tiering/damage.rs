@@ -1,4 +1,5 @@
-//! A green health check means that the backup works, and damage costs only the records that it hits.
+//! Tests of damaged objects: a passing health check implies a working backup, and damage loses only the
+//! affected records.
 
 use super::*;
 
@@ -88,7 +89,7 @@ fn the_scrub_finds_a_flipped_bit_and_a_restart_does_not_forget_it() {
     let intact = fs::read(&chunk).unwrap();
     corrupt("record", &chunk);
     await_problem(&broker, "offsets 0 to 0 of t-0 cannot be read");
-    // A write in progress has a suffix.
+    // An object that is still being written has a `#` suffix.
     wait_until(|| bucket.objects("damaged").iter().any(|path| !path.to_string_lossy().contains('#')));
     let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&["remote_scrub_bytes_per_second=0"]));
     await_problem(&broker, "checksum mismatch");
@@ -190,7 +191,8 @@ fn a_node_without_the_bucket_fails_the_health_check() {
     ));
 }
 
-/// A stopped cluster whose topics `t` and `other` are only in packs, with one pack for each record of `t`.
+/// Returns the bucket of a stopped cluster whose topics `t` and `other` are only in packs, with one pack per
+/// record of `t`.
 fn packed(records: &[&str]) -> Bucket {
     let bucket = Bucket::new();
     let broker = RunningBroker::start(&bucket.flags(&[]));

@@ -1,10 +1,10 @@
-//! A follower may have the last intact copy of records that its leader has only in the bucket.
+//! Tests of followers that may hold the last intact copy of records that their leader has only in the bucket.
 
 use super::*;
 
 const PROMPT: &[&str] = &["remote_upload_delay_max_ms=0"];
 
-/// Topic `t` is on `replicas`, and the first of them leads.
+/// Starts three brokers with topic `t` on `replicas`, the first of which is the leader.
 fn start(bucket: &Bucket, settings: &[&str], replicas: &str) -> RunningCluster {
     start_brokers(3, bucket, settings, replicas)
 }
@@ -21,14 +21,15 @@ fn start_brokers(count: usize, bucket: &Bucket, settings: &[&str], replicas: &st
     cluster
 }
 
-/// Atomic, because chunks count as lost while their directory is absent.
+/// Points the `chunks` symlink at `target`. The switch is atomic, because chunks count as lost while their
+/// directory is absent.
 fn link_chunks(bucket: &Bucket, target: &str) {
     let link = bucket.dir.path().join("link");
     std::os::unix::fs::symlink(target, &link).unwrap();
     fs::rename(link, bucket.dir.path().join("chunks")).unwrap();
 }
 
-/// Runs `during` while no chunk can be listed, read or written.
+/// Runs `action` while no chunk can be listed, read or written.
 fn in_outage(bucket: &Bucket, during: impl FnOnce()) {
     fs::write(bucket.dir.path().join("not-a-directory"), "").unwrap();
     link_chunks(bucket, "not-a-directory");

@@ -1,4 +1,5 @@
-//! Tiered storage, clones and restores with a directory as the bucket. The submodules have an operator's accidents.
+//! Tests of tiered storage, clones and restores, with a directory as the bucket. The submodules cover
+//! failures and operator mistakes.
 
 mod catalog;
 mod damage;
@@ -18,9 +19,9 @@ use crate::harness::brokerctl::{brokerctl, json, numbers, try_brokerctl};
 use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::{RunningBroker, wait_until};
 
-/// Every record leaves the disk at once.
+/// Options for a tiered topic that deletes local records as soon as they are uploaded.
 const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --config local.retention.ms=0 --config retention.ms=-1";
-/// Uploaded records stay on the disk.
+/// Options for a tiered topic that keeps uploaded records on the local disk.
 const KEPT: &str = "--partitions 1 --config remote.storage.enable=true --config retention.ms=-1";
 
 struct Bucket {
@@ -66,7 +67,7 @@ impl Bucket {
         self.objects("chunks").into_iter().filter(|path| position_of(text, path).is_some()).collect()
     }
 
-    /// Returns when the cluster has deleted a chunk that became garbage after this call, so it has had its chance to delete others.
+    /// Waits for a garbage collection pass, by creating a canary chunk and waiting for its deletion.
     fn await_cleanup(&self, broker: &RunningBroker) {
         run(broker, &format!("topic create canary {TIERED}"));
         tier(broker, "canary", "", "canary\n");
@@ -96,19 +97,20 @@ fn position_of(text: &str, path: &Path) -> Option<usize> {
 
 /// Flips a bit of the text in a file.
 fn corrupt(text: &str, path: &Path) {
-    // In place, because a check would notice a truncation.
+    // Write in place, because a concurrent check would notice a truncated file.
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(&[text.as_bytes()[0] ^ 1], position_of(text, path).unwrap() as u64).unwrap();
 }
 
-/// Replaces an object atomically, as an object store does. With `fs::write`, a running broker could find it empty.
+/// Replaces an object atomically, as an object store does. With `fs::write`, a running broker could find it
+/// empty.
 fn replace_object(path: &Path, content: &[u8]) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, content).unwrap();
     file.persist(path).unwrap();
 }
 
-/// Copies the files that are new in a directory. Files that are deleted during the copy are skipped.
+/// Recursively copies the files that `to` lacks. Files that are deleted during the copy are skipped.
 fn copy_new(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).into_iter().flatten().flatten() {
@@ -127,7 +129,7 @@ fn await_problem(broker: &RunningBroker, text: &str) {
     wait_until(|| try_brokerctl(broker, "cluster --check", "").is_err_and(|(_, error)| error.contains(text)));
 }
 
-/// What a command prints although it fails.
+/// Runs a command that exits with 1, and returns its standard output.
 fn output_of_failure(broker: &RunningBroker, line: &str) -> String {
     let bootstrap = broker.kafka.to_string();
     let cli =
@@ -152,7 +154,8 @@ fn partition(broker: &RunningBroker, topic: &str) -> Value {
         .map_or(Value::Null, |text| serde_json::from_str::<Value>(&text).unwrap()["partitions"][0].take())
 }
 
-/// The command does nothing until the controller has noticed that the leader is gone.
+/// Retries an unclean election until `leader` leads. It has no effect until the controller has detected the
+/// loss of the old leader.
 fn elect_uncleanly(broker: &RunningBroker, topic: &str, leader: i32) {
     wait_until(|| {
         drop(try_brokerctl(broker, &format!("partition elect {topic} --unclean"), ""));
@@ -178,7 +181,7 @@ fn tier(broker: &RunningBroker, topic: &str, options: &str, records: &str) {
     });
 }
 
-/// Waits for a point whose round begins after this call, and returns its time.
+/// Waits for a restore point whose round begins after this call, and returns its time in milliseconds.
 fn await_point(broker: &RunningBroker, is_complete: bool) -> i64 {
     let (now_ms, mut later) =
         (std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64, std::collections::BTreeSet::new());
@@ -625,7 +628,7 @@ fn an_offline_untiered_partition_is_restored_empty_and_reuses_no_offset() {
         run(broker, &format!("topic create {topic} {TIERED}"));
         tier(broker, topic, "", "old\n");
     }
-    // After a restart, one pack has all three.
+    // After a restart, one pack covers all three topics.
     cluster.kill(1);
     cluster.restart(1);
     let (broker, other) = (cluster.node(1), cluster.join(2, &bucket.settings(&[])));

@@ -1,10 +1,11 @@
-//! Only the current cluster deletes: copies of its disks, drills and takeovers.
+//! Tests that only the bucket's current owner deletes objects, despite disk snapshots, restore drills and
+//! takeovers.
 
 use super::*;
 
 const WEEK: &str = "remote_quarantine_ms=604800000";
 
-/// A copy of the broker's disk from a moment when it was frozen.
+/// Kills the broker, copies its data directory and restarts it. Returns the broker and the copy.
 fn snapshot(broker: RunningBroker, flags: &[&str]) -> (RunningBroker, tempfile::TempDir) {
     let (dir, copy) = (broker.kill(), tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
     copy_new(&dir.path().join("data"), &copy.path().join("data"));
@@ -151,7 +152,7 @@ fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewher
     drop(broker);
     let broker = RunningBroker::start_in(copy, &flags);
     wait_until(|| try_brokerctl(&broker, "cluster reclaim --execute --force", "").is_ok());
-    // Only then is its writer fenced.
+    // The writer of the unlisted chunk is fenced only after a restart.
     let broker = RunningBroker::start_in(broker.kill(), &flags);
     wait_until(|| json(&broker, "cluster quarantine")[0]["partition"] == "t-0");
     let listed = json(&broker, "cluster quarantine")[0].take();

@@ -1,4 +1,4 @@
-//! A tiered partition keeps no local data for longer than its configs say.
+//! Tests that a tiered partition keeps no local data longer than its configs allow.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn retention_goes_on_while_the_bucket_is_down() {
         await_point(cluster.node(1), true);
         let (nodes, away) = (bucket.dir.path().join("nodes"), bucket.dir.path().join("away"));
         fs::rename(&nodes, &away).unwrap();
-        // Nothing can be written below a file.
+        // Replace the directory with a file, so that writes under it fail.
         fs::write(&nodes, "").unwrap();
         cluster.terminate(1);
         cluster.restart(1);

@@ -1,4 +1,4 @@
-//! `topic restore`.
+//! Tests of `brokerctl topic restore`.
 
 use super::*;
 

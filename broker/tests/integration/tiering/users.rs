@@ -1,4 +1,4 @@
-//! A restore does not bring back credentials that the saved cluster had revoked.
+//! Tests that a restore does not bring back credentials that the backed-up cluster had revoked.
 
 use super::{Bucket, TIERED, await_point, run};
 use crate::harness::RunningBroker;

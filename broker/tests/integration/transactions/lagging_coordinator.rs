@@ -1,4 +1,4 @@
-//! A transaction coordinator whose metadata is behind that of a partition's leader.
+//! Tests of a transaction coordinator whose metadata lags behind that of a partition leader.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -14,10 +14,11 @@ use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::wait_until;
 use crate::heartbeats::{HELLO_BYTES, PURPOSE_AT, pass};
 
-/// The purpose of links that bring a node its metadata.
+/// The purpose byte of the links that replicate metadata.
 const QUORUM: u8 = 1;
 
-/// Passes links on to `target`, and returns its own address. Metadata waits while `gate` is locked.
+/// Starts a TCP proxy to `target` and returns its address. Metadata traffic is held back while `gate` is
+/// locked.
 fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("bound");
@@ -73,7 +74,8 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
     assert_eq!(producer.write(at_leader, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
 
     drop(lagging);
-    // Another transaction shows that the coordinator has caught up. The rejected batch's successor is rejected all the same.
+    // Another transaction proves that the coordinator has caught up. The rejected batch's successor is still
+    // rejected.
     let mut probe = Producer::begin_as(at_coordinator, Protocol::New, "probe", 60_000);
     wait_until(|| probe.write(at_leader, 0, "aborted") == ErrorCode::NONE);
     assert_eq!(probe.end(at_coordinator, false), ErrorCode::NONE);

@@ -1,4 +1,4 @@
-//! A transactional producer that sends single requests, and what readers see of its transactions.
+//! A request-level transactional producer for tests, and helpers that read the results of its transactions.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,8 @@ pub const TRANSACTION: i8 = 1;
 const READ_COMMITTED: i8 = 1;
 const LATEST: i64 = -1;
 
-/// Versions of requests: of clients whose transactions have an epoch each (KIP-890), and of those before.
+/// The transaction protocol: `New` bumps the epoch after every transaction (KIP-890), and `Old` predates
+/// that.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Protocol {
     Old,
@@ -40,13 +41,12 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The one of the two versions that belongs to it.
+    /// Selects the request version for this protocol.
     pub fn of(self, old: i16, new: i16) -> i16 {
         if self == Protocol::New { new } else { old }
     }
 }
 
-/// A transactional producer.
 #[derive(Clone)]
 pub struct Producer {
     pub transactional_id: String,
@@ -56,7 +56,8 @@ pub struct Producer {
     pub sequences: BTreeMap<i32, i32>,
 }
 
-/// Waits until the coordinator of the key is known. Whoever asks first has the coordinators' topic created.
+/// Waits until the key has a coordinator, and returns its node id. The first request creates the
+/// coordinators' internal topic.
 pub fn find_coordinator(client: &mut Client, key_type: i8, key: &str) -> i32 {
     let request =
         FindCoordinatorRequest { key_type, coordinator_keys: vec![key.into()], ..Default::default() };
@@ -70,7 +71,7 @@ pub fn find_coordinator(client: &mut Client, key_type: i8, key: &str) -> i32 {
     node_id
 }
 
-/// InitProducerId; with the producer id and epoch so far, or -1 for both.
+/// Builds an InitProducerId request with the current producer id and epoch, which are -1 for a new producer.
 pub fn init_request(
     id: &str,
     timeout_ms: i32,
@@ -85,7 +86,7 @@ pub fn init_request(
     }
 }
 
-/// Sends the request until the result is final.
+/// Sends the request, and retries on retriable errors.
 pub fn init(
     client: &mut Client,
     request: &InitProducerIdRequest<'_>,
@@ -102,7 +103,8 @@ pub fn init(
     result
 }
 
-/// Sends Produce requests in one write, so that all are in flight together. Each is a producer's batch for partition 0, with its sequence number and value.
+/// Sends Produce requests in one write, so that all are in flight together. Each is a producer's batch for
+/// partition 0, with its sequence number and value.
 pub fn write_together(client: &mut Client, batches: &[(&Producer, i32, &str)]) -> Vec<ErrorCode> {
     let frames = batches.iter().map(|(producer, sequence, value)| producer.frame(0, *sequence, value, true));
     client.send_raw(&frames.collect::<Vec<_>>().concat());
@@ -133,7 +135,7 @@ impl Producer {
         }
     }
 
-    /// Clients before KIP-890 say themselves which partitions the transaction has.
+    /// Sends AddPartitionsToTxn for a partition of `TOPIC`, as clients before KIP-890 must.
     pub fn add(&self, client: &mut Client, partition: i32) -> ErrorCode {
         self.add_of(client, TOPIC, partition)
     }
@@ -154,7 +156,7 @@ impl Producer {
         })
     }
 
-    /// Writes one record.
+    /// Produces one record. With the old protocol, first adds the partition to the transaction.
     pub fn write(&mut self, client: &mut Client, partition: i32, value: &str) -> ErrorCode {
         if self.protocol == Protocol::Old {
             let added = self.add(client, partition);
@@ -211,7 +213,8 @@ impl Producer {
         ErrorCode(response.responses[0].partition_responses[0].error_code)
     }
 
-    /// Ends the transaction, and goes on with the epoch that the answer has.
+    /// Commits or aborts the transaction. With the new protocol, adopts the producer id and epoch of the
+    /// response.
     pub fn end(&mut self, client: &mut Client, committed: bool) -> ErrorCode {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.as_str().into(),
@@ -280,7 +283,7 @@ pub fn create_topic(client: &mut Client, partitions: i32, replication_factor: i1
     assert_eq!(error, ErrorCode::NONE);
 }
 
-/// Where a reader who wants committed records only comes to the end, and where any other does.
+/// Returns the last stable offset and the high watermark.
 pub fn ends(client: &mut Client, partition: i32) -> (i64, i64) {
     let mut end = |isolation_level| {
         let row =
@@ -297,17 +300,18 @@ pub fn ends(client: &mut Client, partition: i32) -> (i64, i64) {
     (end(READ_COMMITTED), end(0))
 }
 
-/// What a consumer delivers that wants committed records only: it leaves out the batches of aborted transactions, as all clients do.
+/// Returns the values that a `read_committed` consumer delivers. Aborted batches are filtered on the client
+/// side.
 pub fn committed(client: &mut Client, partition: i32) -> Vec<String> {
     let (mut delivered, mut next) = (Vec::new(), 0);
-    // A response ends with its segment.
+    // A response never spans segments.
     while next < ends(client, partition).0 {
         next = fetch_committed(client, partition, next, &mut delivered);
     }
     delivered
 }
 
-/// Adds the committed records of one response; returns the offset after its last batch.
+/// Appends the committed values of one fetch to `delivered`, and returns the offset after its last batch.
 fn fetch_committed(
     client: &mut Client,
     partition: i32,
@@ -326,7 +330,7 @@ fn fetch_committed(
     client.call(&request, 11, |response| {
         let row = &response.responses[0].partitions[0];
         assert_eq!(ErrorCode(row.error_code), ErrorCode::NONE);
-        let Some(Records::Borrowed(bytes)) = &row.records else { panic!("records in one piece") };
+        let Some(Records::Borrowed(bytes)) = &row.records else { panic!("expected contiguous records") };
         let mut aborted: Vec<(i64, i64)> = row
             .aborted_transactions
             .as_ref()
@@ -351,7 +355,7 @@ fn fetch_committed(
     })
 }
 
-/// The group's offset, for who wants a stable one.
+/// Fetches the group's committed offset with `require_stable`.
 pub fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
     let topic =
         OffsetFetchRequestTopics { name: TOPIC.into(), partition_indexes: vec![0], ..Default::default() };
@@ -364,7 +368,7 @@ pub fn stable_offset(client: &mut Client) -> (ErrorCode, i64) {
     })
 }
 
-/// The state of the transactional id.
+/// Returns the transaction state of `TRANSACTIONAL_ID`, or the error as text.
 pub fn state(client: &mut Client) -> String {
     state_of(client, ID)
 }

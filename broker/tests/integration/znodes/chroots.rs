@@ -1,4 +1,4 @@
-//! Local clusters that share one ZooKeeper port, each under its chroot.
+//! Tests of local clusters that share one ZooKeeper port, each under its own chroot.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ fn start(shared: &Path, port: u16, chroot: &str) -> RunningBroker {
     broker
 }
 
-/// The errors among the results.
+/// Sends a multi request and returns the error codes among its results.
 fn errors(client: &mut Zookeeper, request: &Request<'_>) -> Vec<ErrorCode> {
     let error = |result: OpResult<'_>| if let OpResult::Error(code) = result { Some(code) } else { None };
     let errors = client.ask(request, |reply| match reply {
@@ -46,7 +46,7 @@ fn creating<'p>(paths: &[&'p str]) -> Request<'p> {
 
 #[test]
 fn every_chroot_is_listed_and_no_multi_spans_two() {
-    let shared = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let shared = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on disk");
     let port = free_ports(1)[0];
     let brokers = ["/a", "/b", "/b/x/c"].map(|chroot| start(shared.path(), port, chroot));
     let address = format!("127.0.0.1:{port}");

@@ -1,4 +1,5 @@
-//! `brokerctl znodes import` and `dump` copy all of a node, destroy nothing, and fail when a difference remains.
+//! Tests that `brokerctl znodes import` and `dump` copy znodes completely, destroy nothing, and fail if a
+//! difference remains.
 
 use brokerctl::zookeeper::Zookeeper;
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reply, Request, permission};
@@ -27,7 +28,7 @@ fn set_acl(client: &mut Zookeeper, path: &str, acl: Vec<Acl<'_>>) {
     client.ask(&Request::SetAcl { path, acl, version: -1 }, |_| ()).expect("changed");
 }
 
-/// A server without reserved paths, as a ZooKeeper is.
+/// Starts a server without reserved Kafka paths, like a plain ZooKeeper.
 fn start_source() -> RunningBroker {
     RunningBroker::start(&[&LISTENS[..], &["--set", "zookeeper_kafka=false"]].concat())
 }
