@@ -1,11 +1,10 @@
-//! Allocations of a request in steady state, counted: a broker runs in this process, on an allocator that counts.
+//! Counts the allocations per request in steady state, with an in-process broker on a counting allocator.
 //!
-//! The bounds are what was measured, with a little room: whoever passes one has added an allocation for each request. With
-//! `ALLOCATION_SITES=1` in the environment the places that allocate are printed, the most frequent first.
+//! The bounds are measured values plus a small margin, so exceeding one means that a change has added an
+//! allocation per request. With `ALLOCATION_SITES=1` in the environment, the allocation sites are printed,
+//! the most frequent first.
 //!
-//! More than half of what a produce alone allocates is glommio's: four or five times in each of its turns (two timers,
-//! their place in its table, the ring's queue), and once to wait for input. A commit allocates six times, whatever it
-//! holds, and the request itself three times.
+//! A journal commit allocates six times regardless of its contents, and a produce request itself three times.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::backtrace::Backtrace;
@@ -35,12 +34,13 @@ const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const DEADLINE: Duration = Duration::from_secs(60);
 const RECORD_BYTES: usize = 1024;
-/// Requests before counting begins: buffers, pools and maps have their size then.
+/// Requests before counting begins, after which buffers, pools and maps have reached their size.
 const WARM_UP: usize = 500;
-/// Requests of a round. The best of many short rounds counts: on a busy machine glommio makes more turns for the same requests.
+/// Requests per round. The minimum of many short rounds is used, because a busy machine needs more event loop
+/// iterations for the same requests.
 const COUNTED: usize = 20;
 const ROUNDS: usize = 50;
-/// With the places, each of which takes a look at the stack.
+/// Requests when sites are recorded, which captures a backtrace per allocation.
 const COUNTED_WITH_SITES: usize = 20;
 
 struct Counting;
@@ -50,26 +50,26 @@ static COLLECTS_SITES: AtomicBool = AtomicBool::new(false);
 static SITES: Mutex<Option<HashMap<String, u64>>> = Mutex::new(None);
 
 thread_local! {
-    /// Set on the client's thread, and while a site is noted.
+    /// Set on the client's thread, and while a site is being recorded.
     static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
 }
 
-// SAFETY: every call goes to the system's allocator unchanged.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
-        // SAFETY: the caller keeps the contract of `alloc`.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: the caller keeps the contract of `dealloc`, and the memory came from `System`.
+        // SAFETY: the caller upholds the contract of `dealloc`, and the memory came from `System`.
         unsafe { System.dealloc(memory, layout) }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         count();
-        // SAFETY: the caller keeps the contract of `realloc`, and the memory came from `System`.
+        // SAFETY: the caller upholds the contract of `realloc`, and the memory came from `System`.
         unsafe { System.realloc(memory, layout, new_size) }
     }
 }
@@ -92,7 +92,7 @@ fn count() {
     }
 }
 
-/// The frames of a backtrace that are ours, the innermost first.
+/// The innermost frames of a backtrace that belong to this workspace.
 fn site(backtrace: &str) -> String {
     let lines: Vec<&str> = backtrace.lines().map(str::trim).collect();
     let ours = lines.windows(2).filter_map(|pair| {
@@ -109,22 +109,22 @@ fn site(backtrace: &str) -> String {
     if frames.is_empty() { format!("    {}", outer.unwrap_or("elsewhere")) } else { frames.join("\n") }
 }
 
-/// A client that needs no memory while it works: frames are made before, answers are read into one buffer.
+/// A client that does not allocate: frames are encoded in advance, and responses are read into one buffer.
 struct Client {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
 impl Client {
-    /// Sends `frames` at once and reads as many answers; the last one stays in the buffer.
+    /// Sends `frames` in one write, reads `responses` responses, and returns the last one.
     fn exchange(&mut self, frames: &[u8], answers: usize) -> &[u8] {
-        self.stream.write_all(frames).expect("the broker takes requests");
+        self.stream.write_all(frames).expect("the broker accepts requests");
         let mut length = 0;
         for _ in 0..answers {
             let mut head = [0; 4];
-            self.stream.read_exact(&mut head).expect("an answer");
+            self.stream.read_exact(&mut head).expect("a response");
             length = u32::from_be_bytes(head) as usize;
-            self.stream.read_exact(&mut self.buffer[..length]).expect("the rest of it");
+            self.stream.read_exact(&mut self.buffer[..length]).expect("the response body");
         }
         &self.buffer[..length]
     }
@@ -151,7 +151,7 @@ fn produce() -> Vec<u8> {
     frame(&request, PRODUCE_VERSION)
 }
 
-/// A fetch of a session: the first has the epoch 0 and gets the session's id.
+/// Encodes a fetch request. Epoch 0 creates a session, and -1 fetches without one.
 fn fetch(session_id: i32, session_epoch: i32, fetch_offset: i64, max_bytes: i32) -> Vec<u8> {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: max_bytes, ..Default::default() };
     let topic = FetchTopic { topic: TOPIC.into(), partitions: Few::one(partition), ..Default::default() };
@@ -167,7 +167,7 @@ fn fetch(session_id: i32, session_epoch: i32, fetch_offset: i64, max_bytes: i32)
     frame(&request, FETCH_VERSION)
 }
 
-/// Allocations of the broker for each call of `work`, after some to warm up.
+/// Measures the broker's allocations per call of `work`, after a warm-up.
 fn allocations_per_call(what: &str, mut work: impl FnMut()) -> f64 {
     (0..WARM_UP).for_each(|_| work());
     let wants_sites = std::env::var_os("ALLOCATION_SITES").is_some();
@@ -193,7 +193,7 @@ fn allocations_per_call(what: &str, mut work: impl FnMut()) -> f64 {
     per_call
 }
 
-/// Starts the broker on a thread of its own, with one shard; where clients connect.
+/// Starts a broker with one shard on its own thread. Returns the thread and the client address.
 fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     let ready_file = dir.join("ready.json");
     let core = cores::allowed().expect("the affinity mask is readable")[0];
@@ -226,7 +226,7 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     (broker, ready["kafka"].as_str().expect("text").parse().expect("an address"))
 }
 
-/// Whether the arguments that a test harness would take leave this test out.
+/// Whether the test harness arguments exclude this test.
 fn is_left_out() -> bool {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mut filters = arguments.iter().filter(|argument| !argument.starts_with('-')).peekable();
@@ -241,7 +241,7 @@ fn main() {
     }
     signals::block().expect("blocked");
     IS_EXEMPT.set(true);
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder on a disk");
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory on a disk");
     let (broker, address) = start(dir.path());
     let stream = TcpStream::connect(address).expect("the broker listens");
     stream.set_read_timeout(Some(DEADLINE)).expect("a valid time-out");
@@ -250,7 +250,7 @@ fn main() {
     client.exchange(&create_topic(), 1);
     requests_allocate_no_more_than_they_did(&mut client);
     drop(client);
-    // SAFETY: a signal that the broker's own thread waits for.
+    // SAFETY: takes no pointers. The signal is blocked, and the broker's thread waits for it.
     assert_eq!(unsafe { libc::kill(libc::getpid(), libc::SIGTERM) }, 0);
     broker.join().expect("an orderly stop");
 }
@@ -269,12 +269,12 @@ fn requests_allocate_no_more_than_they_did(client: &mut Client) {
     let answer = client.exchange(&fetch(0, 0, 0, 1), 1).to_vec();
     let (_, first) = decode_response::<FetchResponse<'_>>(&answer, FETCH_VERSION).expect("decodable");
     let session_id = first.session_id;
-    assert!(session_id > 0, "a session is made");
+    assert!(session_id > 0, "a session is created");
     let cached = fetch(0, -1, 0, 1 << 20);
     let fetch_cached = allocations_per_call("a fetch of 1 MiB from the cache, without a session", || {
         client.exchange(&cached, 1);
     });
-    // The fetch waits for the record that comes behind it, and both are answered.
+    // The fetch waits for the record of the produce request that is pipelined after it.
     let partition = &first.responses[0].partitions[0];
     let mut end = partition.high_watermark;
     let mut epoch = 0;

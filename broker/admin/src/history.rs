@@ -1,6 +1,7 @@
-//! What the broker has done in the last minutes: a point every few seconds, for the console.
+//! Samples the broker's throughput and latency every few seconds, for the console's charts.
 //!
-//! The shards' counters are read whether or not somebody looks, so that whoever comes because something is slow sees when it began. It takes some microseconds.
+//! Sampling runs even while the console is closed, so that an operator can see when a slowdown began. A
+//! sample takes a few microseconds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,12 +14,12 @@ use protocol::ApiKey;
 
 use broker_http::state::Admin;
 
-/// Between two points. They lie on whole multiples of it, so that those of several brokers fit together.
+/// The sampling interval. Timestamps are multiples of it, so that the points of different brokers align.
 pub const INTERVAL_MS: i64 = 5000;
-/// A shard that needs longer has no time for this.
+/// A sample is skipped if a shard does not respond within this time.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The counters at one moment.
+/// A snapshot of the cumulative counters.
 #[derive(Debug, Clone, Default)]
 struct Counts {
     bytes_in: u64,
@@ -74,7 +75,7 @@ impl Counts {
     }
 }
 
-/// The points of several brokers as those of one.
+/// Merges the points of several brokers by timestamp.
 pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
     let mut joined: BTreeMap<i64, Point> = BTreeMap::new();
     for point in brokers.into_iter().flatten() {
@@ -91,7 +92,7 @@ pub fn together(brokers: impl IntoIterator<Item = Vec<Point>>) -> Vec<Point> {
     joined.into_values().collect()
 }
 
-/// Adds a point after each interval, for ever.
+/// Records one point per interval. Never returns.
 pub async fn keep(admin: &Admin) {
     let mut last: Option<(Instant, Counts)> = None;
     loop {

@@ -1,4 +1,4 @@
-//! What is served where.
+//! The routes of the admin port.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use broker_http::http::{Reply, Request, Response};
 use broker_http::limits::{self, account};
 use broker_http::state::Admin;
 
-/// A shard that does not answer for so long is not well.
+/// A shard that does not respond within this time is reported as unresponsive.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A development build is slower, and aborts on more assertions.
@@ -63,7 +63,7 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
     })
 }
 
-/// Handles any request.
+/// Routes a request on the admin port.
 pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
     if request.path[0] == "health" {
         return probe(admin, request).await;
@@ -104,7 +104,7 @@ async fn live(admin: &Admin) -> Response {
     Response::text(200, "live\n")
 }
 
-/// A broker that has diverged from the quorum never finishes its start.
+/// Reports why the broker is not ready. One that has diverged from the quorum never completes its startup.
 async fn not_ready(admin: &Admin) -> Response {
     let has_diverged = admin.shards.call(CONTROLLER_SHARD, |shard| {
         std::future::ready(shard.metadata.quorum().is_some_and(|quorum| quorum.has_diverged()))
@@ -115,7 +115,8 @@ async fn not_ready(admin: &Admin) -> Response {
     }
 }
 
-/// The first line is the answer. A broker that refuses produce stays ready: it serves consumers and groups, and taking it out of service would help nobody.
+/// The first line of the body is the status. A broker that rejects produce requests stays ready, because it
+/// still serves consumers and groups.
 async fn ready(admin: &Admin) -> Response {
     let exclusion =
         admin.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(contact::exclusion(shard)));
@@ -211,7 +212,7 @@ async fn client_metrics(admin: &Admin) -> Result<Reply, Response> {
     Ok(Reply::streamed(PROMETHEUS_TEXT, text))
 }
 
-/// A listener as the node's page and the ready file show it.
+/// A listener as it appears in `/v1/node` and the ready file.
 pub fn listener(listener: &ClientListener) -> serde_json::Value {
     json!({
         "name": *listener.name,

@@ -1,4 +1,7 @@
-//! Without keys, every cloud client falls back to the instance metadata service. That must happen only if the operator has chosen it.
+//! Loads the credentials of the object store.
+//!
+//! Without keys, every cloud client falls back to the instance metadata service. That must happen only if the
+//! operator has chosen it.
 
 /// A cloud's environment variables.
 pub(crate) struct Provider {

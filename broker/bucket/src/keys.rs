@@ -34,7 +34,7 @@ impl Keys {
         }
         let key = |line: &&str| {
             RandomizedNonceKey::new(&AES_256_GCM, digest(&SHA256, line.as_bytes()).as_ref())
-                .expect("it has 256 bits")
+                .expect("the digest has 256 bits")
         };
         Ok(Keys(lines.iter().map(key).collect()))
     }
@@ -43,7 +43,7 @@ impl Keys {
         let (key, mut bytes) = (self.0.first()?, plaintext.to_vec());
         let nonce = key
             .seal_in_place_append_tag(Aad::empty(), &mut bytes)
-            .expect("it is below the cipher's limit of 64 GiB");
+            .expect("the plaintext is below the cipher's limit of 64 GiB");
         bytes.extend_from_slice(nonce.as_ref());
         Some(bytes.into())
     }

@@ -1,4 +1,4 @@
-//! Builds the client for a URL. Nothing is sent yet.
+//! Builds the object store client for a URL, without sending any request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use protocol::redact;
 
 use crate::credentials::{AWS, AZURE, GOOGLE};
 
-/// For how long a failing request is retried, and a silent one awaited.
+/// The retry deadline of a failing request, and the read timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The settings `remote_*` that say where the bucket is.
+/// The `remote_*` settings that locate the bucket.
 #[derive(Debug, Clone, Copy)]
 pub struct Location<'a> {
     /// `s3://`, `gs://` or `az://` with a bucket and an optional prefix, or `file://` with a directory.
@@ -34,7 +34,7 @@ pub(crate) struct Connection {
     pub store: Arc<dyn ObjectStore>,
     /// For S3, a client that sends checksum headers.
     pub checksummed: Option<Arc<dyn ObjectStore>>,
-    /// Of all names.
+    /// The prefix of all object names.
     pub prefix: Path,
 }
 
@@ -44,7 +44,7 @@ impl Location<'_> {
             |cause: &dyn std::fmt::Display| format!("remote_url = {}: {cause}", redact::rejected(self.url));
         let (scheme, rest) = self.url.split_once("://").unwrap_or_default();
         if scheme == "file" && rest.starts_with('/') {
-            // Creating it would hide a file system that is not mounted.
+            // The directory must exist: creating it would mask an unmounted file system.
             std::fs::read_dir(rest).map_err(|error| invalid(&error))?;
             let store = LocalFileSystem::new_with_prefix(rest).map_err(|error| invalid(&error))?;
             return Ok(Connection {
@@ -56,7 +56,8 @@ impl Location<'_> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_bucket =
             !bucket.is_empty() && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-        // reqwest takes the process's provider. Installing it fails only if that has been done.
+        // reqwest uses the process-wide crypto provider. Installing it fails only if one is already
+        // installed.
         _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let options = ClientOptions::new()
             .with_allow_http(self.is_plain_http()?)

@@ -1,4 +1,4 @@
-//! Runs the requests of the shards on threads of its own.
+//! The bucket implementation, which runs the shards' requests on a dedicated Tokio runtime.
 
 use std::error::Error;
 use std::fs::Permissions;
@@ -28,7 +28,7 @@ const OTHERS: u32 = 0o007;
 const NICE: i32 = 10;
 /// In a directory, `object_store` writes a new object under this suffix, and hides it from listings.
 const STAGING_SUFFIX: &str = "#1";
-/// Threads for the files of a directory, and for DNS.
+/// Threads for the file I/O of a `file://` bucket, and for DNS.
 const BLOCKING_THREADS: usize = 16;
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();
@@ -40,7 +40,7 @@ pub struct ObjectBucket {
     writer: Arc<Writer>,
     prefix: Path,
     keys: Arc<Keys>,
-    /// The directory, if that is what it is.
+    /// The directory of a `file://` bucket.
     root: Option<PathBuf>,
 }
 
@@ -54,7 +54,8 @@ impl ObjectBucket {
         Ok(ObjectBucket { store, writer, prefix, keys, root })
     }
 
-    /// In a directory, removes other users' access to existing data. The umask protects new objects. The error names the path.
+    /// For a `file://` bucket, removes other users' access to existing data. The umask protects new objects.
+    /// The error names the path.
     pub fn exclude_others(&self) -> Result<(), String> {
         let Some(root) = &self.root else { return Ok(()) };
         for path in PRIVATE_DIRECTORIES.map(|name| root.join(name)) {
@@ -67,7 +68,8 @@ impl ObjectBucket {
         Ok(())
     }
 
-    /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must precede any request.
+    /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must
+    /// precede any request.
     pub fn start_threads(count: usize) -> std::io::Result<()> {
         let mut builder = Builder::new_multi_thread();
         builder
@@ -98,7 +100,7 @@ impl ObjectBucket {
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Starts a request at once. Dropping the result does not cancel it.
+/// Starts a request immediately. Dropping the returned future does not cancel it.
 fn run<T: Send + 'static>(
     action: &'static str,
     name: &str,
@@ -114,7 +116,8 @@ fn run<T: Send + 'static>(
     })
 }
 
-/// One line, with the root cause that HTTP clients leave out. A URL in it may have a signature, which is hidden.
+/// Formats an error as one line, including the root cause that HTTP clients omit. Signatures in URLs are
+/// redacted.
 pub(crate) fn describe(error: &dyn Error) -> String {
     let text = error.to_string();
     let root =
@@ -267,7 +270,7 @@ async fn read_body(
 struct Multipart {
     name: String,
     writer: Arc<Writer>,
-    /// `None` once it is complete.
+    /// `None` once the upload is complete.
     upload: Option<Box<dyn MultipartUpload>>,
 }
 

@@ -1,7 +1,8 @@
 //! Writes objects, with checksum headers if the bucket requires them.
 //!
-//! S3 buckets with Object Lock reject a write without a checksum, and some S3-compatible servers reject one that has it. So
-//! checksums are sent from the first such rejection on. They cost no CPU time, because the signature needs the same SHA-256.
+//! S3 buckets with Object Lock reject a write without a checksum, and some S3-compatible servers reject one
+//! that has it. So checksums are sent from the first such rejection on. They cost no CPU time, because the
+//! signature needs the same SHA-256.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -39,7 +40,8 @@ impl Writer {
         .map(drop)
     }
 
-    /// The upload keeps the choice that applies now. Errors of its parts belong in [`note_error`](Self::note_error).
+    /// The upload keeps the current checksum mode. Pass errors of its parts to
+    /// [`note_error`](Self::note_error).
     pub async fn begin_upload(&self, path: &Path) -> Result<Box<dyn MultipartUpload>, Error> {
         self.client().put_multipart(path).await
     }

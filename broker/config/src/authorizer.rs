@@ -1,10 +1,12 @@
-//! Which authorizer rules apply on a node.
+//! The authorizer rules in effect on a node.
 //!
-//! ACLs are a property of the cluster: once one registered broker enforces them, every node does, controller-only nodes included. A node whose own settings
-//! enable the authorizer uses its own rules. Any other node inherits what all enforcing brokers agree on.
+//! ACLs are a property of the cluster: once one registered broker enforces them, every node does, including
+//! controller-only nodes. A node whose own settings enable the authorizer uses its own rules. Any other node
+//! inherits the intersection of the rules of all enforcing brokers.
 //!
-//! Each broker's settings are in the metadata log as JSON (`broker_server::access::discovery` puts them there), in a `ResourceConfig` record of type BROKER_LOGGER. Logger
-//! levels are never stored, so every release replays such records, none shows them, and no client can write one.
+//! `broker_server::access::discovery` stores each broker's settings in the metadata log as JSON, in a
+//! `ResourceConfig` record of type BROKER_LOGGER. Logger levels are never stored, so every release replays
+//! such records, none shows them, and no client can write one.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +23,7 @@ use crate::{Config, SecurityProtocol};
 const RESOURCE_TYPE: ConfigResourceType = ConfigResourceType::BrokerLogger;
 const CONFIG_NAME: &str = "authorizer";
 
-/// What a node's own configuration says about authorization.
+/// The authorization settings in a node's own configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AuthorizerSettings {
     /// Whether `authorizer.class.name` enables the authorizer.
@@ -41,14 +43,12 @@ pub struct AuthorizerSettings {
 /// A broker's settings in the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedSettings {
-    /// The registration that they were read from.
+    /// The epoch of the registration that the settings belong to.
     pub broker_epoch: i64,
-    /// The settings.
     pub settings: AuthorizerSettings,
 }
 
 impl AuthorizerSettings {
-    /// The settings of this configuration.
     pub fn of(config: &Config) -> AuthorizerSettings {
         AuthorizerSettings {
             is_enabled: config.authorizer_rules().is_some(),
@@ -59,7 +59,7 @@ impl AuthorizerSettings {
         }
     }
 
-    /// The rules of `node`, which has these settings; none if ACLs are not enforced.
+    /// The rules of `node`, which has these settings; `None` if ACLs are not enforced.
     pub fn rules(&self, node: BrokerId, image: &MetadataImage) -> Option<Rules> {
         if self.is_enabled {
             return Some(self.own_rules());
@@ -72,7 +72,8 @@ impl AuthorizerSettings {
         Some(rules)
     }
 
-    /// The rules of a controller-only node with these settings that inherits none: it must not be an open way into a secured cluster.
+    /// The rules of a controller-only node that inherits none. Such a node must not give unrestricted access
+    /// to a secured cluster.
     pub fn controller_rules(&self, image: &MetadataImage) -> Option<Rules> {
         let must_deny = has_unknown_secured_broker(image)
             || (!self.is_explicitly_disabled && all_brokers_require_authentication(image));
@@ -111,7 +112,7 @@ impl RecordedSettings {
         (recorded.broker_epoch == image.broker(broker)?.broker_epoch).then_some(recorded.settings)
     }
 
-    /// The record that stores them.
+    /// The metadata record that stores these settings.
     pub fn record(&self, broker: BrokerId) -> MetadataRecord {
         MetadataRecord::ResourceConfig {
             resource_type: RESOURCE_TYPE,
@@ -132,21 +133,22 @@ pub fn affects_rules(record: &MetadataRecord) -> bool {
     )
 }
 
-/// The rules for clients of the node with this configuration; none if ACLs are not enforced there.
+/// The rules for clients of the node with this configuration; `None` if it does not enforce ACLs.
 pub fn rules_in_force(config: &Config, image: &MetadataImage) -> Option<Rules> {
     let settings = AuthorizerSettings::of(config);
     let rules = settings.rules(BrokerId(config.node_id), image);
     if config.process_roles.broker() { rules } else { rules.or_else(|| settings.controller_rules(image)) }
 }
 
-/// Whether a broker may enforce ACLs, and its settings are not recorded: it is new, or the active controller runs an older release.
+/// Whether a broker may enforce ACLs, and its settings are not recorded: it is new, or the active controller
+/// runs an older release.
 fn has_unknown_secured_broker(image: &MetadataImage) -> bool {
     let has_acls = !image.security().acls.is_empty();
     let mut unknown = image.brokers().filter(|broker| RecordedSettings::read(image, broker.id).is_none());
     unknown.any(|broker| has_acls || !is_plaintext_only(broker))
 }
 
-/// In such a cluster the listener of a controller-only node would be the only way in without a login.
+/// In such a cluster, the listener of a controller-only node would be the only unauthenticated entry point.
 fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     let sasl = [SecurityProtocol::SaslPlaintext, SecurityProtocol::SaslSsl].map(SecurityProtocol::number);
     // A registration shows SASL, but not whether client certificates are required.
@@ -158,7 +160,8 @@ fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     image.brokers().len() > 0 && image.brokers().all(requires)
 }
 
-/// The rules for changes from other hosts on a controller-only node that has no broker to inherit security settings from yet; none on any other node.
+/// The rules for changes from other hosts on a controller-only node that has no broker to inherit security
+/// settings from yet; `None` on any other node.
 pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Option<Rules> {
     let is_waiting = !config.process_roles.broker()
         && config.authorizer_class_name == Authorizer::Auto

@@ -1,13 +1,13 @@
-//! The console's setting.
+//! The type of the `console` setting.
 
 crate::values::word_value! {
-    /// What the console is for.
+    /// The access mode of the console.
     Console {
-        /// Looking and changing.
+        /// Allows viewing and changing the cluster.
         Full = "full",
-        /// Looking.
+        /// Allows only viewing.
         ReadOnly = "read-only",
-        /// Nothing: there is none.
+        /// The console is disabled.
         Off = "off",
     }
 }

@@ -1,7 +1,8 @@
-//! Which directories make up a node. Both files are TOML.
+//! The two TOML files that record which data directories belong to a node.
 //!
-//! The primary directory, `data_dir`, lists the others in the file `directories`. Each of those has the file `directory` with its id. A directory that
-//! the list names but that lacks this file is an unmounted or blank disk, and is never set up again unless an operator says so.
+//! The primary directory, `data_dir`, lists the others in the file `directories`. Each of those has the file
+//! `directory` with its id. A listed directory without this file is an unmounted or blank disk, and is only
+//! reinitialized at an operator's request.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use uuid::Uuid;
 
 use crate::Config;
 
-/// The name of the [`DirectoryList`].
+/// The file name of the [`DirectoryList`].
 pub const LIST_FILE: &str = "directories";
 const MARKER_FILE: &str = "directory";
 
@@ -23,7 +24,7 @@ pub struct DirectoryList {
     /// A random id that all directories of the node share.
     #[serde(with = "uuid_text")]
     pub node: Uuid,
-    /// All that the node has ever had, besides the primary one.
+    /// Every directory that the node has ever had, except the primary one.
     #[serde(default, rename = "directory")]
     pub directories: Vec<ListedDirectory>,
 }
@@ -31,31 +32,32 @@ pub struct DirectoryList {
 /// An entry of the [`DirectoryList`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedDirectory {
-    /// The id by which the metadata refers to it.
+    /// The directory's id in the metadata.
     #[serde(with = "uuid_text")]
     pub id: Uuid,
-    /// Where it was last found.
+    /// The last known path.
     pub path: PathBuf,
-    /// Whether a start uses it.
     pub state: DirectoryState,
-    /// Why it was last offline; empty if the last start has used it.
+    /// The reason that the directory was offline; empty if it was online at the last startup.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub problem: String,
-    /// Its last confirmed [generation](DirectoryMarker::generation). With a lower one, it was restored from a backup.
+    /// The last confirmed [generation](DirectoryMarker::generation). A lower one in the marker means that the
+    /// directory was restored from a backup.
     pub generation: u64,
-    /// The highest generation that it may have been given. With a higher one, the primary directory was restored.
+    /// The highest generation that may have been written. A higher one in the marker means that the primary
+    /// directory was restored.
     pub generation_max: u64,
 }
 
-/// Whether a start uses a directory.
+/// Whether a directory is opened at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DirectoryState {
-    /// Whenever it is there.
+    /// Used whenever it is present.
     Active,
-    /// Not until an operator says so.
+    /// Offline until an operator intervenes.
     Failed,
-    /// Never again: its replicas have started over elsewhere.
+    /// Permanently retired: its replicas have been recreated elsewhere.
     Replaced,
 }
 
@@ -68,12 +70,12 @@ pub struct DirectoryMarker {
     /// See [`ListedDirectory::id`].
     #[serde(with = "uuid_text")]
     pub id: Uuid,
-    /// Rises when a start has opened its logs, and at a clean shutdown.
+    /// Incremented once startup has opened the directory's logs, and at a clean shutdown.
     pub generation: u64,
 }
 
 impl DirectoryList {
-    /// Reads the list in a primary directory; `None` if that has never had others.
+    /// Reads the list in a primary directory; `None` if the node has never had other directories.
     pub fn read(primary: &Path) -> io::Result<Option<Self>> {
         read(&primary.join(LIST_FILE))
     }
@@ -90,19 +92,18 @@ impl DirectoryList {
             .find(|listed| listed.path == path && listed.state != DirectoryState::Replaced)
     }
 
-    /// The directory with this id.
     pub fn by_id(&mut self, id: Uuid) -> Option<&mut ListedDirectory> {
         self.directories.iter_mut().find(|listed| listed.id == id)
     }
 }
 
 impl DirectoryMarker {
-    /// `None` if the directory has none, or does not exist.
+    /// Returns `None` if the marker or the directory does not exist.
     pub fn read(directory: &Path) -> io::Result<Option<Self>> {
         read(&directory.join(MARKER_FILE))
     }
 
-    /// Whether the directory has a valid one.
+    /// Whether the directory has a valid marker.
     pub fn is_in(directory: &Path) -> bool {
         Self::read(directory).is_ok_and(|marker| marker.is_some())
     }
@@ -139,7 +140,8 @@ pub fn path_text(path: &Path) -> String {
     normalize(path).display().to_string()
 }
 
-/// The form in which the list and DescribeLogDirs name a directory: absolute, without `.` or a trailing slash.
+/// The form in which the list and DescribeLogDirs name a directory: absolute, without `.` or a trailing
+/// slash.
 pub fn normalize(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).components().collect()
 }

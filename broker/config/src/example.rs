@@ -1,7 +1,8 @@
-//! The commented configuration file: made from the settings' documentation, so that it is never out of date.
+//! The commented configuration file, generated from the settings' documentation so that it is never out of
+//! date.
 //!
-//! What was given is in force in it and says where it comes from; the rest stands there with its default, commented out. So it shows a configuration, and it is one.
-//! Only secrets are missing from it.
+//! Explicit settings are printed with their source, and the others are commented out with their default. The
+//! output is itself a valid configuration file, except that secrets are redacted.
 
 use std::fmt::Write;
 
@@ -13,7 +14,7 @@ use crate::settings::SETTINGS;
 use crate::settings::secrets::{HIDDEN, is_secret};
 use crate::sources::Loaded;
 
-/// A configuration file that means the same as `loaded`.
+/// Renders a configuration file that is equivalent to `loaded`.
 pub fn file(loaded: &Loaded) -> String {
     let config = &loaded.merged.config;
     let given = |name: &str| loaded.merged.origins.get(name).map(|origin| one_line(origin));
@@ -81,7 +82,7 @@ fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
-/// Names of files may have line ends, and comments may not.
+/// Replaces unprintable characters: a file name may contain line breaks, but a TOML comment must not.
 fn one_line(text: &str) -> String {
     text.replace(is_unprintable, "?")
 }
@@ -97,7 +98,7 @@ mod tests {
 
     #[test]
     fn what_is_printed_is_what_is_in_force_and_says_where_it_comes_from() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("server.properties");
         let lines = "broker.id=3\nlisteners=PLAINTEXT://:9092,SSL://:9093\nlog.retention.hours=-1\nnum.io.threads=8\n\
                      listener.name.ssl.ssl.client.auth=required\nlog.dirs=/a \\\"b\nlog.cleaner.io.max.bytes.per.second=1e9\n";
@@ -145,7 +146,7 @@ mod tests {
             })
             .map(|line| format!("{line}\n"))
             .collect();
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("broker.toml");
         std::fs::write(&path, uncommented).expect("written");
         let config = crate::load(Some(&path), std::iter::empty(), &[]).expect("accepted");

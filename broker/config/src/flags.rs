@@ -11,8 +11,8 @@ use crate::settings::secrets::shown_if_unknown;
 /// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
 /// Every setting can also be given in a TOML file (see --print-config) or an environment variable, such as
-/// BROKER_NUM_PARTITIONS. Flags override variables, which override the file. Kafka's server.properties and the
-/// KAFKA_* variables of its container images are also supported.
+/// BROKER_NUM_PARTITIONS. Flags override variables, which override the file. Kafka's server.properties and
+/// the KAFKA_* variables of its container images are also supported.
 #[derive(Debug, Default, Parser)]
 #[command(name = "broker", version, max_term_width = 110)]
 pub struct Flags {
@@ -28,7 +28,8 @@ pub struct Flags {
     /// Data directory [default: ./data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Address to listen on for Kafka clients; port 0 selects a free port. A configured listener keeps its security protocol [default: 127.0.0.1:9092]
+    /// Address to listen on for Kafka clients; port 0 selects a free port. A configured listener keeps its
+    /// security protocol [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// Address advertised to clients [default: the --listen address]
@@ -79,7 +80,7 @@ fn name_and_value(text: &str) -> Result<(String, String), String> {
 }
 
 impl Flags {
-    /// The flags of this process. An error, which exits, quotes no secret.
+    /// Parses the arguments of this process. On an error, prints it with secrets redacted and exits.
     pub fn of_process() -> Flags {
         Flags::try_parse().unwrap_or_else(|error| {
             let mut text = error.to_string();

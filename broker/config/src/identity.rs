@@ -1,4 +1,4 @@
-//! Whose data directory it is: `meta.properties`, in the form that Kafka's tools read.
+//! The identity of a data directory: `meta.properties`, in the format that Kafka's tools read.
 //!
 //! ```text
 //! version=1
@@ -14,10 +14,12 @@
 //! rejoin.as.voter=true            (only while a voter with a new directory rejoins the quorum)
 //! ```
 //!
-//! The directory's id is drawn before anything else is written: by it a node that comes back without its data is told from the one that it was (KIP-853). As
-//! long as the directory belongs to no cluster, `cluster.id` is missing; directories of former versions have no `directory.id` before their next start.
+//! The directory id is generated before anything else is written. It distinguishes a node that has lost its
+//! data from its previous incarnation (KIP-853). `cluster.id` is absent until the directory belongs to a
+//! cluster. A directory created by an older release gets its `directory.id` at the next startup.
 //!
-//! A directory that belongs to another node or cluster is refused: two nodes with one history, or one node with two, lose data.
+//! A directory that belongs to another node or cluster is rejected: two nodes with one history, or one node
+//! with two, lose data.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -28,28 +30,28 @@ use uuid::Uuid;
 const FILE: &str = "meta.properties";
 const VERSION: u32 = 1;
 
-/// What `meta.properties` says.
+/// The contents of `meta.properties`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster, as text; none before the directory belongs to one.
+    /// `None` until the directory belongs to a cluster.
     pub cluster_id: Option<String>,
-    /// The node.
     pub node_id: i32,
-    /// The directory; nil if it was set up by a former version.
+    /// Nil if an older release created the directory.
     pub directory_id: Uuid,
-    /// The node was a voter with another directory, and is to become one again.
+    /// Whether the node was a voter with a previous directory and must rejoin the quorum as one.
     pub is_rejoining: bool,
-    /// A random token of the last registration that the controller confirmed, or 0. A restored backup has an earlier one.
+    /// A random token of the last registration that the controller confirmed, or 0. A restored backup has an
+    /// earlier one.
     pub registration: u32,
     /// The broker epoch of that registration, or 0.
     pub broker_epoch: u64,
     /// The token of a registration that may have been committed since, or 0.
     pub pending_registration: u32,
-    /// The recoveries of the metadata quorum after which stray partitions have been set aside.
+    /// The number of metadata quorum recoveries for which stray partitions have been quarantined.
     pub recoveries: u64,
-    /// The directory in `strays/` that a start is filling, or 0.
+    /// The number of the directory in `strays/` that startup is filling, or 0.
     pub strays: u64,
-    /// The partition logs may be from a backup, and a start has yet to act on that.
+    /// Whether the partition logs may be from a backup, and startup has not handled that yet.
     pub has_stale_logs: bool,
 }
 
@@ -59,7 +61,7 @@ impl Identity {
         protocol::parse_uuid_text(self.cluster_id.as_deref()?)
     }
 
-    /// Whether a start is known to have opened the partition logs. A new identity has stale logs until one has.
+    /// Whether the partition logs are known to have been opened. A new identity has stale logs until then.
     pub fn has_opened_logs(&self) -> bool {
         !self.has_stale_logs
     }
@@ -113,7 +115,7 @@ fn parse(text: &str) -> Result<Identity, String> {
     }
 }
 
-/// Writes the file, durably and all at once.
+/// Writes the file atomically and durably.
 pub fn write(data_dir: &Path, identity: &Identity) -> io::Result<()> {
     let unfinished = data_dir.join(format!("{FILE}.tmp"));
     let mut file = File::create(&unfinished)?;

@@ -1,5 +1,5 @@
-//! This broker's settings as Kafka's broker configs: the ones that Kafka has too, the listeners, the folder for data,
-//! and the defaults of topic configs; each with what was set at run time.
+//! This broker's settings as Kafka broker configs, with their dynamic overrides: the settings that Kafka also
+//! has, the listeners, the data directories and the defaults of topic configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::settings::{Config, SETTINGS, Setting};
 /// The resource name of the cluster-wide default for broker configs.
 pub const ALL_BROKERS: &str = "";
 
-/// Told as they are in force, with the ports that the kernel chose and the host names that are advertised.
+/// Configs that are reported with their effective values: the bound ports and the advertised host names.
 const LISTENER_CONFIGS: [&str; 2] = ["listeners", "advertised.listeners"];
 
 /// One broker config.
@@ -25,18 +25,16 @@ const LISTENER_CONFIGS: [&str; 2] = ["listeners", "advertised.listeners"];
 pub struct BrokerSetting {
     /// Kafka's name.
     pub name: &'static str,
-    /// The value's type.
     pub kind: ConfigType,
-    /// All values that were given, the one in force first, the built-in default last.
+    /// All values in order of precedence: the effective value first, the built-in default last.
     pub values: Vec<(ConfigSource, String)>,
     /// Whether it can be changed at run time.
     pub is_dynamic: bool,
-    /// What it does.
     pub documentation: String,
 }
 
 impl BrokerSetting {
-    /// `written` is what the operator gave; the value counts as given only if it differs from the default.
+    /// `configured` is the static value that the operator has set, if any.
     fn new(
         name: &'static str,
         kind: ConfigType,
@@ -50,18 +48,18 @@ impl BrokerSetting {
         BrokerSetting { name, kind, values, is_dynamic: false, documentation: documentation.into() }
     }
 
-    /// The value in force, none if there is none.
+    /// The effective value.
     pub fn value(&self) -> Option<&str> {
         self.values.first().map(|(_, value)| value.as_str())
     }
 
-    /// Where the value in force comes from.
+    /// The source of the effective value.
     pub fn source(&self) -> ConfigSource {
         self.values.first().map_or(ConfigSource::Default, |(source, _)| *source)
     }
 }
 
-/// All of them, sorted by name.
+/// Returns all broker configs, sorted by name.
 pub fn broker_settings(
     config: &Config,
     listeners: &[ClientListener],
@@ -85,7 +83,7 @@ pub fn broker_settings(
     all
 }
 
-/// Why tiered storage fails on this broker, in the manner of [`produce_refusal`].
+/// The reason that tiered storage is failing on this broker, reported like [`produce_rejection`].
 pub fn tiering_failure(cause: String) -> BrokerSetting {
     let documentation = "The reason that tiered storage is currently failing on the broker.";
     BrokerSetting::new(
@@ -97,14 +95,14 @@ pub fn tiering_failure(cause: String) -> BrokerSetting {
     )
 }
 
-/// How many partition directories this broker has set aside, in the manner of [`produce_refusal`].
+/// The number of quarantined partition directories on this broker, reported like [`produce_rejection`].
 pub fn stray_partitions(count: usize) -> BrokerSetting {
     let name = protocol::client::STRAY_PARTITIONS_CONFIG;
     let documentation = "The number of partition directories in strays/.";
     BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
 }
 
-/// How many tiered replicas this broker still stores, reported like [`produce_refusal`].
+/// The number of tiered replicas that this broker still stores, reported like [`produce_rejection`].
 pub fn tiered_replicas(count: usize) -> BrokerSetting {
     let name = protocol::client::TIERED_REPLICAS_CONFIG;
     let documentation =
@@ -112,13 +110,14 @@ pub fn tiered_replicas(count: usize) -> BrokerSetting {
     BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
 }
 
-/// Why this broker refuses produce, for who asks for [`PRODUCE_REFUSAL_CONFIG`]: no setting, but the way in which every client can ask.
+/// The reason that this broker rejects produce requests. It is exposed as the pseudo-config
+/// [`PRODUCE_REFUSAL_CONFIG`] so that any client can query it.
 pub fn produce_refusal(cause: String) -> BrokerSetting {
     let documentation = "The reason that the broker is currently rejecting produce requests.";
     BrokerSetting::new(PRODUCE_REFUSAL_CONFIG, ConfigType::String, Some(cause), None, documentation)
 }
 
-/// What was set at run time for all brokers, sorted by name.
+/// Returns the cluster-wide dynamic configs, sorted by name.
 pub fn cluster_settings(image: &MetadataImage) -> Vec<BrokerSetting> {
     let set = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
     let row = |(name, value): (&String, &String)| {
@@ -135,7 +134,7 @@ pub fn cluster_settings(image: &MetadataImage) -> Vec<BrokerSetting> {
     set.iter().filter_map(row).collect()
 }
 
-/// Names of broker configs that only the file can set.
+/// The names of the broker configs that cannot be changed at run time.
 pub fn read_only_names() -> BTreeSet<&'static str> {
     let of_settings = SETTINGS.iter().filter_map(|setting| setting.kafka_name);
     of_settings
@@ -145,7 +144,7 @@ pub fn read_only_names() -> BTreeSet<&'static str> {
         .collect()
 }
 
-/// The setting that Kafka has under this name.
+/// Looks up a setting by its Kafka name.
 pub fn setting(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.kafka_name == Some(name))
 }
@@ -171,7 +170,7 @@ fn of_config(config: &Config, image: &MetadataImage) -> Vec<BrokerSetting> {
     let broker = image.resource_configs(ConfigResourceType::Broker, &config.node_id.to_string());
     let cluster = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
     for ConfigDefinition { name, kind, documentation, .. } in DYNAMIC_CONFIGS {
-        // What is no setting of ours has no value of its own: it is shown when it is set.
+        // A dynamic config without a matching setting has no static value, so it is only listed when set.
         if setting(name).is_none() && (broker.contains_key(*name) || cluster.contains_key(*name)) {
             all.push(BrokerSetting::new(name, *kind, None, None, *documentation));
         }
@@ -193,8 +192,8 @@ fn add_dynamic(
     row.values.splice(0..0, set.collect::<Vec<_>>());
 }
 
-/// Of several properties for one topic config, such as `log.retention.ms`, `.minutes` and `.hours`, Kafka gives only the coarsest, which
-/// is the last, a default of its own.
+/// Among the synonyms of a topic config, such as `log.retention.ms`, `.minutes` and `.hours`, only the last
+/// and coarsest has a default in Kafka.
 fn topic_default(
     config: &Config,
     definition: &'static ConfigDefinition,
@@ -203,7 +202,7 @@ fn topic_default(
 ) -> BrokerSetting {
     let default = is_last.then(|| definition.default_in_unit_of(synonym));
     let written = config.topic_defaults.get(synonym.name).cloned();
-    // Hours and minutes are 32 bits in Kafka, though the milliseconds that they come to are 64.
+    // In Kafka, hours and minutes are 32-bit values, while milliseconds are 64-bit.
     let kind = if synonym.factor > 1 { ConfigType::Int } else { definition.kind };
     BrokerSetting::new(synonym.name, kind, written, default, documentation_of(definition, synonym.name))
 }
@@ -215,7 +214,7 @@ fn documentation_of(definition: &ConfigDefinition, name: &str) -> String {
     format!("Default for the topic config {}. {}", definition.name, definition.documentation)
 }
 
-/// The name of a dynamic config, for ever.
+/// Returns the name of a dynamic config with a `'static` lifetime.
 fn dynamic_name(definition: &'static ConfigDefinition, name: &str) -> &'static str {
     let synonym = definition.synonyms.iter().find(|synonym| synonym.name == name);
     synonym.map_or(definition.name, |synonym| synonym.name)

@@ -1,13 +1,16 @@
 //! The broker's configuration: one struct, with documentation, a default and validation for every setting.
 //!
 //! - `values`, `voters`, `console`: the types of settings and their syntax;
-//! - `settings`: [`Config`], the table generated from it, and what follows from it for listeners, security and ZooKeeper clients;
+//! - `settings`: [`Config`], the table generated from it, and the derived listener, security and ZooKeeper
+//!   configuration;
 //! - `identity`: `meta.properties`, the node and cluster that a data directory belongs to;
 //! - `directories`: which other directories belong to a data directory, and their states;
-//! - `sources`: files, environment variables, flags and Kafka's `server.properties`, merged in order of precedence;
+//! - `sources`: files, environment variables, flags and Kafka's `server.properties`, merged in order of
+//!   precedence;
 //! - `flags`: the command line; `example`: the commented file that `--print-config` writes;
 //! - `kafka_names`: settings as Kafka's broker configs;
-//! - `authorizer`: the ACL settings in effect on a node; `live`: all settings in effect, including dynamic configs;
+//! - `authorizer`: the ACL settings in effect on a node; `live`: all settings in effect, including dynamic
+//!   configs;
 //! - `testing`: support for tests.
 
 pub mod authorizer;

@@ -1,7 +1,9 @@
-//! The settings that are in force: the file's, overridden by what was set at run time for the cluster and on this broker (KIP-226).
+//! The effective settings: the static configuration, overridden by cluster-wide and per-broker dynamic
+//! configs (KIP-226).
 //!
-//! Every shard works them out from its own image, at start and whenever a record of a broker's configs is replayed ; code that
-//! honors a dynamic setting reads it from `Shard::live`. Which settings are dynamic stands in `coord::config::broker`.
+//! Each shard resolves them from its own image, at startup and whenever it replays a broker config record.
+//! Code that honors a dynamic setting reads it from `Shard::live`. `coord::config::broker` lists the dynamic
+//! settings.
 
 use std::sync::Arc;
 
@@ -18,28 +20,29 @@ use crate::kafka_names::{self, ALL_BROKERS};
 
 const LOGGER: &str = "broker::shard::live";
 
-/// The settings in force on this broker.
+/// The effective settings of this broker.
 #[derive(Debug, Clone)]
 pub struct LiveConfig {
-    /// All settings; those that are not dynamic are the file's.
+    /// All settings, with dynamic overrides applied.
     pub config: Config,
     /// The operator's defaults for topics.
     pub topic_defaults: TopicDefaults,
     /// The defaults and ranges of numeric group configs.
     pub group_defaults: [Bounded; BOUNDED.len()],
-    /// The settings as they are for each listener.
+    /// The settings of each client listener, with its overrides applied.
     pub listeners: Vec<Config>,
-    /// The same for the ZooKeeper port.
+    /// The settings of the ZooKeeper listener, with its overrides applied.
     pub zookeeper: Config,
-    /// From the certificates of clients to their names.
+    /// Maps the subjects of client certificates to principal names.
     pub subject_mapping: SubjectMapping,
-    /// The authorizer's rules, this node's own or inherited from the cluster's brokers; none if ACLs are not enforced.
+    /// The authorizer's rules, this node's own or inherited from the cluster's brokers; `None` if ACLs are
+    /// not enforced.
     pub authorizer: Option<Arc<Rules>>,
 }
 
 impl LiveConfig {
-    /// What `image` makes of the settings in `file`, which were checked before. A value that cannot be used, because a newer version has set
-    /// it, is passed over with a line in the log.
+    /// Applies the dynamic configs in `image` to `static_config`, which must already be validated. An invalid
+    /// value, which a newer release may have set, is logged and ignored.
     pub fn resolve(file: &Config, image: &MetadataImage) -> LiveConfig {
         let cluster = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
         let broker = image.resource_configs(ConfigResourceType::Broker, &file.node_id.to_string());

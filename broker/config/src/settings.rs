@@ -1,4 +1,4 @@
-//! The struct [`Config`]: the documentation of every setting stands here and nowhere else.
+//! The [`Config`] struct, which is the only source of each setting's documentation.
 
 mod checks;
 mod groups;
@@ -28,37 +28,39 @@ use crate::values::{
 };
 use crate::voters::QuorumVoters;
 
-/// One row of the table made from [`Config`]: what loading, checking and the example file need to know.
+/// The descriptor of one field of [`Config`], used for loading, validation and the example file.
 #[derive(Debug)]
 pub struct Setting {
-    /// The key in `broker.toml`; Kafka's dotted spelling of it is accepted too.
+    /// The key in `broker.toml`. Kafka's dotted spelling is also accepted.
     pub name: &'static str,
     /// Kafka's name of the setting, if Kafka has it.
     pub kafka_name: Option<&'static str>,
-    /// The documentation, one line each.
+    /// The lines of the doc comment.
     pub doc: &'static [&'static str],
-    /// Reads a value into the struct; the error says what is allowed.
+    /// Parses and stores a value. The error describes the allowed values.
     pub set: fn(&mut Config, &str) -> Result<(), String>,
-    /// The value in the struct as TOML.
+    /// Formats the value as TOML.
     pub get: fn(&Config) -> String,
-    /// The value in the struct as clients are told it; none if it is absent.
+    /// Formats the value for DescribeConfigs; `None` if it is unset.
     pub text: fn(&Config) -> Option<String>,
-    /// The value's type as clients are told it.
+    /// The type that DescribeConfigs reports.
     pub kind: ConfigType,
 }
 
-/// Writes the struct, its defaults and the table [`SETTINGS`] from one list, so that they cannot disagree. A row is
-/// `name as "Kafka's name": type = default`; settings that Kafka does not have are without `as`.
+/// Generates the struct, its defaults and the [`SETTINGS`] table from one list, so that they cannot disagree.
+/// Each row is `name as "kafka.name": type = default`, without the `as` clause for settings that Kafka does
+/// not have.
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $name:ident $(as $kafka_name:literal)?: $type:ty = $default:expr;)*) => {
-        /// Everything that the broker can be told, with the values in force.
+        /// The values of all broker settings.
         #[derive(Debug, Clone, PartialEq)]
         pub struct Config {
             $($(#[doc = $doc])+ pub $name: $type,)*
-            /// Settings of single listeners, without `listener_name_`: the listener's name in small letters, and the setting's.
+            /// Per-listener overrides, keyed by `<listener>_<setting>` in lower case, without the
+            /// `listener_name_` prefix.
             pub of_listeners: BTreeMap<String, String>,
-            /// Defaults of topic configurations, by Kafka's broker-side names (`log.retention.ms`), as the operator wrote them;
-            /// `coord` knows their types and ranges.
+            /// Unparsed defaults of topic configs, keyed by Kafka's broker-level names (`log.retention.ms`).
+            /// `coord` defines their types and ranges.
             pub topic_defaults: BTreeMap<String, String>,
         }
 
@@ -89,34 +91,34 @@ const fn first(names: &[&'static str]) -> Option<&'static str> {
 }
 
 settings! {
-    /// Unique id of this node in the cluster. -1 uses the id stored in the data directory, or 1001 for a new one.
-    /// (Kafka: `node.id`)
+    /// Unique id of this node in the cluster. -1 uses the id stored in the data directory, or 1001 for a new
+    /// one. (Kafka: `node.id`)
     node_id as "node.id": i32 = 1;
     /// Directory for journals, topics and metadata. Only one broker can use it at a time.
     data_dir: PathBuf = PathBuf::from("data");
-    /// Further directories for topics, one on each additional disk, such as "/mnt/b,/mnt/c". Kafka's `log.dirs`
-    /// sets `data_dir` to its first entry and this to the others.
+    /// Further directories for topics, one on each additional disk, such as "/mnt/b,/mnt/c". Kafka's
+    /// `log.dirs` sets `data_dir` to its first entry and this to the others.
     extra_data_dirs: Paths = Paths::default();
     /// Data directories that get no new replicas, or "*" for all of them. (Kafka: `cordoned.log.dirs`)
     cordoned_log_dirs as "cordoned.log.dirs": Paths = Paths::default();
-    /// The broker stops if a synced test write to a data directory takes longer than this. Values below 1000 count as 1000.
-    /// (Kafka: `log.dir.failure.timeout.ms`)
+    /// The broker stops if a synced test write to a data directory takes longer than this. Values below 1000
+    /// count as 1000. (Kafka: `log.dir.failure.timeout.ms`)
     log_dir_failure_timeout_ms as "log.dir.failure.timeout.ms": u64 = 30_000;
-    /// Address to listen on for Kafka clients. `0.0.0.0` or `[::]` listens on all interfaces, and port 0 selects
-    /// a free port. When it overrides `listeners` (as with `--listen`), it changes the listener's address but
-    /// keeps its security protocol.
+    /// Address to listen on for Kafka clients. `0.0.0.0` or `[::]` listens on all interfaces, and port 0
+    /// selects a free port. When it overrides `listeners` (as with `--listen`), it changes the listener's
+    /// address but keeps its security protocol.
     listen: HostPort = HostPort { host: "127.0.0.1".into(), port: 9092 };
     /// Address advertised to clients. Empty: the address of `listen`, or the host name if that is a wildcard
     /// address.
     advertise: Option<HostPort> = None;
-    /// Named listeners for Kafka clients, such as "INTERNAL://10.0.0.1:9092,EXTERNAL://:9094". Use this instead
-    /// of `listen` for multiple listeners, TLS or SASL. (Kafka: `listeners`)
+    /// Named listeners for Kafka clients, such as "INTERNAL://10.0.0.1:9092,EXTERNAL://:9094". Use this
+    /// instead of `listen` for multiple listeners, TLS or SASL. (Kafka: `listeners`)
     listeners as "listeners": NamedAddresses = NamedAddresses::default();
     /// Address advertised to the clients of each listener, such as "EXTERNAL://kafka.example.com:9094".
     /// (Kafka: `advertised.listeners`)
     advertised_listeners as "advertised.listeners": NamedAddresses = NamedAddresses::default();
-    /// Security protocol of each listener that is not named after its protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or
-    /// SASL_SSL. (Kafka: `listener.security.protocol.map`)
+    /// Security protocol of each listener that is not named after its protocol: PLAINTEXT, SSL,
+    /// SASL_PLAINTEXT or SASL_SSL. (Kafka: `listener.security.protocol.map`)
     listener_security_protocol_map as "listener.security.protocol.map": ProtocolMap = ProtocolMap::default();
     /// Address of the HTTP server for metrics, health checks, the console and the JSON API. Without
     /// `admin_token_file` it has no authentication, so keep it private. If this is not set and the port is in
@@ -125,11 +127,12 @@ settings! {
     /// File with a token of at least 16 bytes. Requests to `admin`, except health checks, must send it as
     /// "Authorization: Bearer TOKEN". Empty: no authentication.
     admin_token_file: Option<PathBuf> = None;
-    /// Mode of the web console and its JSON API: "full" can view and change topics, records, groups and users,
-    /// "read-only" can only view them, and "off" disables both. Without `admin_token_file`, the console is
-    /// available only from this host, and not at all if ACLs are enabled.
+    /// Mode of the web console and its JSON API: "full" can view and change topics, records, groups and
+    /// users, "read-only" can only view them, and "off" disables both. Without `admin_token_file`, the
+    /// console is available only from this host, and not at all if ACLs are enabled.
     console: Console = Console::Full;
-    /// Whether `admin` serves only health checks without TLS. It accepts TLS whenever `http_listener_name` has it.
+    /// Whether `admin` serves only health checks without TLS. It accepts TLS whenever `http_listener_name`
+    /// has it.
     admin_tls_required: bool = false;
     /// Address of the schema registry, such as "127.0.0.1:8081". Empty: no such port.
     schema_registry_listen: Option<HostPort> = None;
@@ -149,10 +152,11 @@ settings! {
     client_metrics_max_instances: u32 = 10_000;
     /// Memory for the metrics of clients. It is in addition to `memory`, and allocated as they arrive.
     client_metrics_memory: ByteSize = ByteSize(32 << 20);
-    /// Maximum size of one push of client metrics, before and after decompression. (Kafka: `telemetry.max.bytes`)
+    /// Maximum size of one push of client metrics, before and after decompression. (Kafka:
+    /// `telemetry.max.bytes`)
     telemetry_max_bytes as "telemetry.max.bytes": i32 = 1_048_576;
-    /// CPU cores to run on, with one shard per core, such as "0-7" or "0,2,4". "all" uses every core available to
-    /// the process, limited by the cgroup CPU quota and by `memory`.
+    /// CPU cores to run on, with one shard per core, such as "0-7" or "0,2,4". "all" uses every core
+    /// available to the process, limited by the cgroup CPU quota and by `memory`.
     cores: Cores = Cores::All;
     /// Number of shards, which are assigned to `cores` in turn. Empty: one per core, which is the fastest.
     shards: Option<u32> = None;
@@ -161,8 +165,8 @@ settings! {
     memory: Option<ByteSize> = None;
     /// Event loop: "io_uring", "epoll" (with I/O threads), or "auto" for io_uring where it is available.
     io_backend: IoBackend = IoBackend::Auto;
-    /// File access: "direct", "buffered", or "auto" for direct I/O where the file system supports it. Both are
-    /// equally durable.
+    /// File access: "direct", "buffered", or "auto" for direct I/O where the file system supports it. Both
+    /// are equally durable.
     file_io: FileIo = FileIo::Auto;
     /// Log level, optionally with per-module levels, such as "info,broker::net=debug".
     log_filter: String = "info".into();
@@ -177,17 +181,17 @@ settings! {
     /// "1@host:port,2@host:port,3@host:port". Must be the same on all nodes. Empty: the node runs standalone,
     /// without an internal listener. (Kafka: `controller.quorum.voters`)
     controller_quorum_voters as "controller.quorum.voters": QuorumVoters = QuorumVoters::default();
-    /// Internal listener addresses of all controllers, as an alternative to `controller_quorum_voters`. At its
-    /// first start, a node asks them for their ids. (Kafka: `controller.quorum.bootstrap.servers`)
+    /// Internal listener addresses of all controllers, as an alternative to `controller_quorum_voters`. At
+    /// its first start, a node asks them for their ids. (Kafka: `controller.quorum.bootstrap.servers`)
     controller_quorum_bootstrap_servers as "controller.quorum.bootstrap.servers": List<HostPort> = List(Vec::new());
-    /// At startup, a controller that is not a voter adds itself to the voters. It need not be listed in either of
-    /// the two settings above. (Kafka: `controller.quorum.auto.join.enable`)
+    /// At startup, a controller that is not a voter adds itself to the voters. It need not be listed in
+    /// either of the two settings above. (Kafka: `controller.quorum.auto.join.enable`)
     controller_quorum_auto_join_enable as "controller.quorum.auto.join.enable": bool = false;
-    /// Id of a new cluster, as `kafka-storage random-uuid` prints it. An existing cluster keeps its id. Empty:
-    /// generated.
+    /// Id of a new cluster, as `kafka-storage random-uuid` prints it. An existing cluster keeps its id.
+    /// Empty: generated.
     cluster_id: Option<ClusterId> = None;
-    /// Roles of this node: "broker" (hosts partitions and serves clients), "controller" (votes in the metadata
-    /// quorum, and must be listed in `controller_quorum_voters`), or both. (Kafka: `process.roles`)
+    /// Roles of this node: "broker" (hosts partitions and serves clients), "controller" (votes in the
+    /// metadata quorum, and must be listed in `controller_quorum_voters`), or both. (Kafka: `process.roles`)
     process_roles as "process.roles": ProcessRoles = ProcessRoles::default();
     /// Address of the internal listener, to which other nodes connect. Keep it private. Empty: this node's
     /// address in `controller_quorum_voters`.
@@ -195,25 +199,27 @@ settings! {
     /// Address of the internal listener that is advertised to other nodes, if this node is not in
     /// `controller_quorum_voters`. Empty: the address of `cluster_listen`.
     cluster_advertise: Option<HostPort> = None;
-    /// File with a secret of at least 16 bytes, which nodes use to authenticate each other. Must be the same on
-    /// all nodes, and known only to them. Required with `controller_quorum_voters`.
+    /// File with a secret of at least 16 bytes, which nodes use to authenticate each other. Must be the same
+    /// on all nodes, and known only to them. Required with `controller_quorum_voters`.
     cluster_secret_file: Option<PathBuf> = None;
-    /// "none" lets nodes without `cluster_secret_file` form a cluster: anyone who can reach the internal listener
-    /// then has full access. It is rejected on a node with TLS, SASL or ACLs.
+    /// "none" lets nodes without `cluster_secret_file` form a cluster: anyone who can reach the internal
+    /// listener then has full access. It is rejected on a node with TLS, SASL or ACLs.
     cluster_authentication: ClusterAuthentication = ClusterAuthentication::Secret;
-    /// Run standalone, even if `zookeeper.connect` or the controller listener of a Kafka configuration suggests
-    /// that there are other nodes.
+    /// Run standalone, even if `zookeeper.connect` or the controller listener of a Kafka configuration
+    /// suggests that there are other nodes.
     cluster_standalone: bool = false;
     /// Encryption of links between nodes. "auto" encrypts links to other hosts, unless the peer runs version
-    /// 0.1.0 or has "off". "required" encrypts all links and rejects unencrypted ones. "off" disables encryption.
+    /// 0.1.0 or has "off". "required" encrypts all links and rejects unencrypted ones. "off" disables
+    /// encryption.
     cluster_tls: ClusterTls = ClusterTls::Auto;
-    /// Time without contact with the active controller after which a voter starts an election. The actual timeout
-    /// is between one and two times this value. (Kafka: `controller.quorum.election.timeout.ms`)
+    /// Time without contact with the active controller after which a voter starts an election. The actual
+    /// timeout is between one and two times this value. (Kafka: `controller.quorum.election.timeout.ms`)
     controller_quorum_election_timeout_ms as "controller.quorum.election.timeout.ms": u32 = 1_000;
-    /// Interval between a broker's heartbeats to the active controller. (Kafka: `broker.heartbeat.interval.ms`)
+    /// Interval between a broker's heartbeats to the active controller. (Kafka:
+    /// `broker.heartbeat.interval.ms`)
     broker_heartbeat_interval_ms as "broker.heartbeat.interval.ms": u32 = 500;
-    /// Time without a heartbeat after which a broker is fenced and loses leadership of its partitions. A broker
-    /// whose process has exited is detected without waiting for this timeout. Kafka's default is 9 s.
+    /// Time without a heartbeat after which a broker is fenced and loses leadership of its partitions. A
+    /// broker whose process has exited is detected without waiting for this timeout. Kafka's default is 9 s.
     /// (Kafka: `broker.session.timeout.ms`)
     broker_session_timeout_ms as "broker.session.timeout.ms": u32 = 3_000;
     /// Return leadership to the preferred replicas once they are able to lead again.
@@ -237,14 +243,16 @@ settings! {
     /// Size of each journal file. Each shard keeps at least two files, which are zero-filled in advance.
     /// The defaults of this and the next setting shrink until the journals fit in one eighth of the volume.
     journal_file_bytes: ByteSize = ByteSize(64 << 20);
-    /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data has
-    /// been flushed to segments.
+    /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data
+    /// has been flushed to segments.
     journal_files_max: u32 = 16;
-    /// How small batches are written only once. "auto" keeps journal files instead of copying them while the disk is
-    /// saturated. With "always", busy partitions write directly to their segments. "off" writes them twice.
+    /// How small batches are written only once. "auto" keeps journal files instead of copying them while the
+    /// disk is saturated. With "always", busy partitions write directly to their segments. "off" writes them
+    /// twice.
     journal_bypass: JournalBypass = JournalBypass::Auto;
-    /// Segment reads, and background writes, that the shards on one disk may have in flight while producers are
-    /// active. Each shard uses at most 256 KiB of it. 0: adapts to the latency of commits, up to 4 MiB per shard.
+    /// Segment reads, and background writes, that the shards on one disk may have in flight while producers
+    /// are active. Each shard uses at most 256 KiB of it. 0: adapts to the latency of commits, up to 4 MiB
+    /// per shard.
     disk_background_io_bytes: ByteSize = ByteSize(0);
     /// Free disk space below which produce requests are rejected. Fetch requests are still served.
     /// The default is at most one eighth of the volume.
@@ -253,11 +261,14 @@ settings! {
     /// (Kafka: `log.retention.check.interval.ms`)
     log_retention_check_interval_ms as "log.retention.check.interval.ms": u64 = 300_000;
     /// Time window for segment recycling. A partition keeps as many deleted segment files as it filled within
-    /// this window and reuses them for new segments, which is faster than creating files. 0 disables recycling.
+    /// this window and reuses them for new segments, which is faster than creating files. 0 disables
+    /// recycling.
     log_segment_recycle_ms: u64 = 300_000;
-    /// Rate at which the broker verifies its segments in the background, in bytes per second. 0 disables the scrub.
+    /// Rate at which the broker verifies its segments in the background, in bytes per second. 0 disables the
+    /// scrub.
     log_scrub_bytes_per_second: ByteSize = ByteSize(8 << 20);
-    /// Pause between two passes of the scrub. The first pass starts after this time or 10 minutes, whichever is shorter.
+    /// Pause between two passes of the scrub. The first pass starts after this time or 10 minutes, whichever
+    /// is shorter.
     log_scrub_interval_ms: u64 = 86_400_000;
 
     /// The bucket of tiered storage: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or
@@ -267,38 +278,42 @@ settings! {
     remote_endpoint: Option<String> = None;
     /// Region of an S3 bucket. Empty: `AWS_REGION` from the credentials, or us-east-1.
     remote_region: Option<String> = None;
-    /// Source of the bucket's credentials: "environment", "instance" for the machine's identity, or the path of a
-    /// file with the same variables as the environment.
+    /// Source of the bucket's credentials: "environment", "instance" for the machine's identity, or the path
+    /// of a file with the same variables as the environment.
     remote_credentials: String = "environment".to_owned();
-    /// The part of `memory` for uploads and downloads. Empty: an eighth. At least 16 MiB per core, and at most half.
+    /// The part of `memory` for uploads and downloads. Empty: an eighth. At least 16 MiB per core, and at
+    /// most half.
     remote_memory: Option<ByteSize> = None;
     /// Maximum time that the records of a slow partition wait for their upload.
     remote_upload_delay_max_ms: u64 = 21_600_000;
     /// Time that the objects of deleted records stay in the bucket, for reads that are in progress.
     remote_delete_delay_ms: u64 = 600_000;
-    /// Time that objects stay in the bucket if no partition lists them, or if a takeover could still be reversed.
+    /// Time that objects stay in the bucket if no partition lists them, or if a takeover could still be
+    /// reversed.
     remote_quarantine_ms: u64 = 604_800_000;
-    /// Rate at which the broker reads and verifies its objects in the background, in bytes per second. At 0, only
-    /// their existence, sizes and footers are checked.
+    /// Rate at which the broker reads and verifies its objects in the background, in bytes per second. At 0,
+    /// only their existence, sizes and footers are checked.
     remote_scrub_bytes_per_second: ByteSize = ByteSize(1 << 20);
     /// Name of this cluster in the list of restore points. Empty: its cluster id.
     cluster_name: Option<String> = None;
-    /// Set `remote.storage.enable=true` on every existing and new topic that does not set it, so that restore points
-    /// cover them all. Disabling this leaves them tiered.
+    /// Set `remote.storage.enable=true` on every existing and new topic that does not set it, so that restore
+    /// points cover them all. Disabling this leaves them tiered.
     remote_tier_all_topics: bool = false;
     /// Interval between restore points; 0 disables them.
     restore_point_interval_ms: u64 = 60_000;
     /// How far back a restore can go. Deleted records stay in the bucket for at least this long.
     restore_point_retention_ms: u64 = 3_600_000;
-    /// File with keys that encrypt the metadata, groups and znodes in restore points, one per line. The first one
-    /// encrypts. Empty: no encryption.
+    /// File with keys that encrypt the metadata, groups and znodes in restore points, one per line. The first
+    /// one encrypts. Empty: no encryption.
     restore_point_key_file: Option<PathBuf> = None;
     /// Has no effect, other than to require `remote_url`.
     /// (Kafka: `remote.log.storage.system.enable`)
     remote_log_storage_system_enable as "remote.log.storage.system.enable": bool = false;
-    /// Maximum upload rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.copy.max.bytes.per.second`)
+    /// Maximum upload rate of this broker; 0 is no limit. (Kafka:
+    /// `remote.log.manager.copy.max.bytes.per.second`)
     remote_log_manager_copy_max_bytes_per_second as "remote.log.manager.copy.max.bytes.per.second": u64 = i64::MAX as u64;
-    /// Maximum download rate of this broker; 0 is no limit. (Kafka: `remote.log.manager.fetch.max.bytes.per.second`)
+    /// Maximum download rate of this broker; 0 is no limit. (Kafka:
+    /// `remote.log.manager.fetch.max.bytes.per.second`)
     remote_log_manager_fetch_max_bytes_per_second as "remote.log.manager.fetch.max.bytes.per.second": u64 = i64::MAX as u64;
     /// Time that an otherwise empty fetch waits for the bucket, even if it asks for less.
     /// (Kafka: `remote.fetch.max.wait.ms`)
@@ -314,8 +329,8 @@ settings! {
     /// Time to wait before checking again when no log needs compaction. (Kafka: `log.cleaner.backoff.ms`)
     log_cleaner_backoff_ms as "log.cleaner.backoff.ms": u64 = 15_000;
     /// Memory for deduplicating keys during compaction, at 24 bytes per key. It is in addition to `memory`,
-    /// divided among the concurrent passes, and allocated only during compaction. Logs with more keys need more
-    /// passes. (Kafka: `log.cleaner.dedupe.buffer.size`)
+    /// divided among the concurrent passes, and allocated only during compaction. Logs with more keys need
+    /// more passes. (Kafka: `log.cleaner.dedupe.buffer.size`)
     log_cleaner_dedupe_buffer_size as "log.cleaner.dedupe.buffer.size": ByteSize = ByteSize(128 << 20);
     /// Size in bytes of each compaction read and write, per core. (Kafka: `log.cleaner.io.buffer.size`)
     log_cleaner_io_buffer_size as "log.cleaner.io.buffer.size": u32 = 524_288;
@@ -331,10 +346,11 @@ settings! {
     max_connections as "max.connections": u32 = 100_000;
     /// Maximum number of client connections from one IP address. (Kafka: `max.connections.per.ip`)
     max_connections_per_ip as "max.connections.per.ip": u32 = i32::MAX as u32;
-    /// Other limits for particular hosts, such as "10.0.0.5:200,app.example.com:0". Names are resolved at startup.
-    /// (Kafka: `max.connections.per.ip.overrides`)
+    /// Other limits for particular hosts, such as "10.0.0.5:200,app.example.com:0". Names are resolved at
+    /// startup. (Kafka: `max.connections.per.ip.overrides`)
     max_connections_per_ip_overrides as "max.connections.per.ip.overrides": List<HostLimit> = List(Vec::new());
-    /// Time after which an idle connection with no pending requests is closed. (Kafka: `connections.max.idle.ms`)
+    /// Time after which an idle connection with no pending requests is closed. (Kafka:
+    /// `connections.max.idle.ms`)
     connections_max_idle_ms as "connections.max.idle.ms": u64 = 600_000;
     /// Time after which a connection is closed if it stalls in the middle of a request or does not read its
     /// responses.
@@ -348,32 +364,32 @@ settings! {
     /// Maximum number of pending connections in the listen backlog of each core.
     /// (Kafka: `socket.listen.backlog.size`)
     socket_listen_backlog_size as "socket.listen.backlog.size": u32 = 1024;
-    /// Move a connection to the core that serves most of its requests. This is transparent to clients. That core
-    /// then does all of the connection's work, so disable this if a few connections carry more traffic than one
-    /// core can handle.
+    /// Move a connection to the core that serves most of its requests. This is transparent to clients. That
+    /// core then does all of the connection's work, so disable this if a few connections carry more traffic
+    /// than one core can handle.
     connection_moves: bool = true;
     /// Zero-copy sends for large responses. "auto" uses them on connections to other hosts, and stops on a
-    /// connection if the kernel copies the data anyway. "always" uses them on all connections, including local
-    /// ones, and is meant for benchmarks. "off" disables them.
+    /// connection if the kernel copies the data anyway. "always" uses them on all connections, including
+    /// local ones, and is meant for benchmarks. "off" disables them.
     socket_zero_copy: ZeroCopy = ZeroCopy::Auto;
     /// Time that in-flight requests have to complete after SIGTERM, before their connections are closed.
     shutdown_timeout_ms: u64 = 10_000;
     /// Time in microseconds that an idle core busy-polls before it sleeps. 0 disables polling. Polling lowers
-    /// latency but keeps the core busy. On a core that also completes disk writes, it makes fsynced writes an order
-    /// of magnitude slower.
+    /// latency but keeps the core busy. On a core that also completes disk writes, it makes fsynced writes an
+    /// order of magnitude slower.
     spin_before_park_us: u64 = 0;
 
     /// Principals that bypass all ACLs, such as "User:admin;User:operator". (Kafka: `super.users`)
     super_users as "super.users": Principals = Principals::default();
-    /// When ACLs are enforced: "auto" if clients authenticate on any listener, "" never (all clients have full
-    /// access), or "org.apache.kafka.metadata.authorizer.StandardAuthorizer" always. In a cluster, all nodes
-    /// enforce ACLs as soon as one broker does. (Kafka: `authorizer.class.name`)
+    /// When ACLs are enforced: "auto" if clients authenticate on any listener, "" never (all clients have
+    /// full access), or "org.apache.kafka.metadata.authorizer.StandardAuthorizer" always. In a cluster, all
+    /// nodes enforce ACLs as soon as one broker does. (Kafka: `authorizer.class.name`)
     authorizer_class_name as "authorizer.class.name": Authorizer = Authorizer::Auto;
     /// Allow every principal to access resources that have no ACL. (Kafka: `allow.everyone.if.no.acl.found`)
     allow_everyone_if_no_acl_found as "allow.everyone.if.no.acl.found": bool = false;
-    /// Mechanisms enabled on SASL listeners: "SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER" and "GSSAPI".
-    /// OAUTHBEARER also requires `sasl_oauthbearer_jwks_endpoint_url`, and GSSAPI `sasl_kerberos_keytab`.
-    /// (Kafka: `sasl.enabled.mechanisms`)
+    /// Mechanisms enabled on SASL listeners: "SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER" and
+    /// "GSSAPI". OAUTHBEARER also requires `sasl_oauthbearer_jwks_endpoint_url`, and GSSAPI
+    /// `sasl_kerberos_keytab`. (Kafka: `sasl.enabled.mechanisms`)
     sasl_enabled_mechanisms as "sasl.enabled.mechanisms": SaslMechanisms = SaslMechanisms::default();
     /// Allow PLAIN and OAUTHBEARER without TLS. Both then send reusable credentials in cleartext.
     sasl_plain_without_tls: bool = false;
@@ -382,13 +398,13 @@ settings! {
     sasl_jaas_config: Users = Users::default();
     /// Keytab with the keys of the broker's Kerberos principal. Empty: GSSAPI is disabled.
     sasl_kerberos_keytab: Option<PathBuf> = None;
-    /// The principal that tickets must be for, such as "kafka/host.example.com@EXAMPLE.COM". Empty: any principal
-    /// of `sasl_kerberos_service_name` in the keytab.
+    /// The principal that tickets must be for, such as "kafka/host.example.com@EXAMPLE.COM". Empty: any
+    /// principal of `sasl_kerberos_service_name` in the keytab.
     sasl_kerberos_principal: Option<String> = None;
     /// First component of the broker's Kerberos principal. (Kafka: `sasl.kerberos.service.name`)
     sasl_kerberos_service_name as "sasl.kerberos.service.name": String = "kafka".into();
-    /// Rules that map a Kerberos principal to a user name. DEFAULT takes the first component of principals in the
-    /// default realm. (Kafka: `sasl.kerberos.principal.to.local.rules`)
+    /// Rules that map a Kerberos principal to a user name. DEFAULT takes the first component of principals in
+    /// the default realm. (Kafka: `sasl.kerberos.principal.to.local.rules`)
     sasl_kerberos_principal_to_local_rules as "sasl.kerberos.principal.to.local.rules": String = "DEFAULT".into();
     /// Kerberos configuration file. Empty: that of KRB5_CONFIG, or /etc/krb5.conf.
     sasl_kerberos_config: Option<PathBuf> = None;
@@ -412,7 +428,8 @@ settings! {
     sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms as "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": u64 = 10_000;
     /// PEM file with the CA certificates that verify the JWKS server. Empty: the system's CAs.
     sasl_oauthbearer_jwks_endpoint_truststore_location: Option<PathBuf> = None;
-    /// Required issuer (`iss` claim) of a token. Empty: any issuer. (Kafka: `sasl.oauthbearer.expected.issuer`)
+    /// Required issuer (`iss` claim) of a token. Empty: any issuer. (Kafka:
+    /// `sasl.oauthbearer.expected.issuer`)
     sasl_oauthbearer_expected_issuer as "sasl.oauthbearer.expected.issuer": Option<String> = None;
     /// Comma-separated list of accepted audiences (`aud` claim). A token must match at least one. Empty: any
     /// audience. (Kafka: `sasl.oauthbearer.expected.audience`)
@@ -420,14 +437,16 @@ settings! {
     /// Suppress the warning that no expected audience is set.
     /// (Kafka: `sasl.oauthbearer.allow.unverified.audience`)
     sasl_oauthbearer_allow_unverified_audience as "sasl.oauthbearer.allow.unverified.audience": bool = false;
-    /// Suppress the warning that no expected issuer is set. (Kafka: `sasl.oauthbearer.allow.unverified.issuer`)
+    /// Suppress the warning that no expected issuer is set. (Kafka:
+    /// `sasl.oauthbearer.allow.unverified.issuer`)
     sasl_oauthbearer_allow_unverified_issuer as "sasl.oauthbearer.allow.unverified.issuer": bool = false;
     /// Token claim that holds the principal name. (Kafka: `sasl.oauthbearer.sub.claim.name`)
     sasl_oauthbearer_sub_claim_name as "sasl.oauthbearer.sub.claim.name": String = "sub".into();
-    /// Allowed clock skew between the token issuer and the broker. (Kafka: `sasl.oauthbearer.clock.skew.seconds`)
+    /// Allowed clock skew between the token issuer and the broker. (Kafka:
+    /// `sasl.oauthbearer.clock.skew.seconds`)
     sasl_oauthbearer_clock_skew_seconds as "sasl.oauthbearer.clock.skew.seconds": u32 = 30;
-    /// File with the secret key for generating and verifying delegation tokens. Must be the same on all brokers.
-    /// Replaces Kafka's `delegation.token.secret.key`. Empty: delegation tokens are disabled.
+    /// File with the secret key for generating and verifying delegation tokens. Must be the same on all
+    /// brokers. Replaces Kafka's `delegation.token.secret.key`. Empty: delegation tokens are disabled.
     delegation_token_secret_key_file: Option<PathBuf> = None;
     /// Maximum lifetime of a delegation token, after which it cannot be renewed.
     /// (Kafka: `delegation.token.max.lifetime.ms`)
@@ -441,18 +460,18 @@ settings! {
     /// Delay before the broker responds to a failed authentication.
     /// (Kafka: `connection.failed.authentication.delay.ms`)
     connection_failed_authentication_delay_ms as "connection.failed.authentication.delay.ms": u32 = 100;
-    /// File with the initial users of a new cluster, one per line, as generated by `brokerctl user hash`. Empty:
-    /// none.
+    /// File with the initial users of a new cluster, one per line, as generated by `brokerctl user hash`.
+    /// Empty: none.
     bootstrap_users_file: Option<PathBuf> = None;
-    /// The initial SCRAM users of a new cluster, in the syntax of `sasl_jaas_config`. `bootstrap_users_file` takes
-    /// precedence, and keeps passwords out of the configuration.
+    /// The initial SCRAM users of a new cluster, in the syntax of `sasl_jaas_config`. `bootstrap_users_file`
+    /// takes precedence, and keeps passwords out of the configuration.
     bootstrap_users: Users = Users::default();
     /// File in which the container image's `kafka-configs` and `kafka-storage` leave SCRAM users for the next
     /// start. The broker deletes it once it has created them. Empty: none.
     pending_users_file: Option<PathBuf> = None;
 
-    /// PEM, JKS or PKCS#12 file with the broker's certificate, any intermediate certificates, and the private key.
-    /// All TLS settings except the mapping rules can be overridden per listener, as in
+    /// PEM, JKS or PKCS#12 file with the broker's certificate, any intermediate certificates, and the private
+    /// key. All TLS settings except the mapping rules can be overridden per listener, as in
     /// `listener.name.external.ssl.keystore.location`. (Kafka: `ssl.keystore.location`)
     ssl_keystore_location as "ssl.keystore.location": Option<PathBuf> = None;
     /// Password of a JKS or PKCS#12 keystore.
@@ -493,18 +512,20 @@ settings! {
     /// (Kafka: `replica.lag.time.max.ms`)
     replica_lag_time_max_ms as "replica.lag.time.max.ms": u64 = 10_000;
     /// Shorter time after which a follower that has not caught up is removed from the ISR, provided that
-    /// `min.insync.replicas` replicas remain. This keeps one slow disk from raising the latency of all producers.
+    /// `min.insync.replicas` replicas remain. This keeps one slow disk from raising the latency of all
+    /// producers.
     replica_slow_time_max_ms: u64 = 2_000;
-    /// Selects the replica that consumers fetch from. "org.apache.kafka.common.replica.RackAwareReplicaSelector"
-    /// selects one in the consumer's rack. Empty: the leader. (Kafka: `replica.selector.class`)
+    /// Selects the replica that consumers fetch from.
+    /// "org.apache.kafka.common.replica.RackAwareReplicaSelector" selects one in the consumer's rack. Empty:
+    /// the leader. (Kafka: `replica.selector.class`)
     replica_selector_class as "replica.selector.class": Option<ReplicaSelector> = None;
     /// Limit on the broker's segment reads for lagging replicas, in bytes per second. 0: no limit.
     replica_catch_up_bytes_per_second: ByteSize = ByteSize(0);
     /// Create a topic automatically when a client requests metadata for one that does not exist.
     /// (Kafka: `auto.create.topics.enable`)
     auto_create_topics_enable as "auto.create.topics.enable": bool = true;
-    /// Topics to create at startup unless they exist, as NAME:PARTITIONS:REPLICAS with an optional cleanup policy,
-    /// such as "jobs:4:1,state:1:1:compact".
+    /// Topics to create at startup unless they exist, as NAME:PARTITIONS:REPLICAS with an optional cleanup
+    /// policy, such as "jobs:4:1,state:1:1:compact".
     create_topics: List<InitialTopic> = List(Vec::new());
     /// Allow topics to be deleted. (Kafka: `delete.topic.enable`)
     delete_topic_enable as "delete.topic.enable": bool = true;
@@ -552,23 +573,26 @@ settings! {
     /// Maximum heartbeat interval that can be configured for a group that uses the consumer protocol.
     /// (Kafka: `group.consumer.max.heartbeat.interval.ms`)
     group_consumer_max_heartbeat_interval_ms as "group.consumer.max.heartbeat.interval.ms": i32 = 15_000;
-    /// Maximum number of members in a group that uses the consumer protocol. (Kafka: `group.consumer.max.size`)
+    /// Maximum number of members in a group that uses the consumer protocol. (Kafka:
+    /// `group.consumer.max.size`)
     group_consumer_max_size as "group.consumer.max.size": i32 = i32::MAX;
     /// Address to listen on for ZooKeeper clients, including Kafka's tools with `--zookeeper`: HOST:PORT,
-    /// "if-free HOST:PORT", "off" or "auto". "auto" uses port 2181 on the host of `listen` if the port is free
-    /// and the broker has neither authentication nor ACLs, which ZooKeeper clients would bypass.
+    /// "if-free HOST:PORT", "off" or "auto". "auto" uses port 2181 on the host of `listen` if the port is
+    /// free and the broker has neither authentication nor ACLs, which ZooKeeper clients would bypass.
     zookeeper_listen: ZookeeperListen = ZookeeperListen::Auto;
-    /// Security protocol of `zookeeper_listen`: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. The port has the TLS
-    /// and SASL settings of a listener named ZOOKEEPER.
+    /// Security protocol of `zookeeper_listen`: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. The port has the
+    /// TLS and SASL settings of a listener named ZOOKEEPER.
     zookeeper_security_protocol: SecurityProtocol = SecurityProtocol::Plaintext;
     /// Authenticated ZooKeeper clients that bypass znode ACLs, such as "sasl:admin;x509:CN=ops".
     zookeeper_super_users: Principals = Principals::default();
-    /// Identify Kerberos clients of the ZooKeeper port by the result of `sasl_kerberos_principal_to_local_rules`
-    /// instead of their full principal (ZooKeeper: `kerberos.removeHostFromPrincipal` and `removeRealmFromPrincipal`).
+    /// Identify Kerberos clients of the ZooKeeper port by the result of
+    /// `sasl_kerberos_principal_to_local_rules` instead of their full principal (ZooKeeper:
+    /// `kerberos.removeHostFromPrincipal` and `removeRealmFromPrincipal`).
     zookeeper_kerberos_short_names: bool = false;
     /// Length of a ZooKeeper tick. Session timeouts range from 2 to 20 ticks.
     zookeeper_tick_ms: u32 = 2_000;
-    /// Replication factor of the internal topic that stores znodes, limited to the number of registered brokers.
+    /// Replication factor of the internal topic that stores znodes, limited to the number of registered
+    /// brokers.
     zookeeper_replication_factor: i16 = 3;
     /// Memory limit for znodes. At the limit, new znodes are rejected. Empty: one eighth of `memory`.
     zookeeper_memory: Option<ByteSize> = None;
@@ -719,7 +743,8 @@ settings! {
     /// Whether a share group's missing dead-letter topic is created.
     /// (Kafka: `errors.deadletterqueue.auto.create.topics.enable`)
     errors_deadletterqueue_auto_create_topics_enable as "errors.deadletterqueue.auto.create.topics.enable": bool = false;
-    /// Required prefix of dead-letter topics; empty for none. (Kafka: `errors.deadletterqueue.topic.name.prefix`)
+    /// Required prefix of dead-letter topics; empty for none. (Kafka:
+    /// `errors.deadletterqueue.topic.name.prefix`)
     errors_deadletterqueue_topic_name_prefix as "errors.deadletterqueue.topic.name.prefix": Option<String> = Some("dlq.".to_owned());
     /// Maximum size of the metadata of a committed offset. (Kafka: `offset.metadata.max.bytes`)
     offset_metadata_max_bytes as "offset.metadata.max.bytes": i32 = 4_096;
@@ -753,10 +778,11 @@ settings! {
     /// Replication factor of `__transaction_state`, limited to the number of registered brokers.
     /// (Kafka: `transaction.state.log.replication.factor`)
     transaction_state_log_replication_factor as "transaction.state.log.replication.factor": i16 = 3;
-    /// `min.insync.replicas` of `__transaction_state`: the number of replicas that must store a transaction state
-    /// change before it takes effect. (Kafka: `transaction.state.log.min.isr`)
+    /// `min.insync.replicas` of `__transaction_state`: the number of replicas that must store a transaction
+    /// state change before it takes effect. (Kafka: `transaction.state.log.min.isr`)
     transaction_state_log_min_isr as "transaction.state.log.min.isr": i32 = 2;
-    /// Segment size with which `__transaction_state` is created. (Kafka: `transaction.state.log.segment.bytes`)
+    /// Segment size with which `__transaction_state` is created. (Kafka:
+    /// `transaction.state.log.segment.bytes`)
     transaction_state_log_segment_bytes as "transaction.state.log.segment.bytes": i32 = 104_857_600;
 }
 

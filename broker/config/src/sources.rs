@@ -1,5 +1,5 @@
-//! Where settings come from: defaults, then `broker.toml` or Kafka's `server.properties` and variables, then `BROKER_*` variables, then flags; each overrides
-//! the former.
+//! The sources of settings, in increasing precedence: defaults; `broker.toml`, or Kafka's `server.properties`
+//! and variables; `BROKER_*` variables; flags.
 
 pub(crate) mod environment;
 pub mod from_kafka;
@@ -22,41 +22,34 @@ use crate::sources::from_kafka::variables::{self, Scope, Variables};
 use crate::sources::from_kafka::{FromKafka, Given, security, stray_pem};
 pub use crate::sources::merged::Merged;
 
-/// Why a configuration was refused, and what to do.
+/// An invalid configuration. Messages include the remedy where there is one.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
     #[error("cannot read the configuration file {path}: {source}")]
     Unreadable {
-        /// The file.
         path: PathBuf,
-        /// What the system said.
         source: std::io::Error,
     },
-    /// The file is not TOML.
     #[error("{path} is not valid TOML: {message}")]
     NotToml {
-        /// The file.
         path: PathBuf,
         /// The line, the column and the reason. It does not quote the file.
         message: String,
     },
-    /// The file is no properties file.
+    /// The file is not a valid Java properties file.
     #[error("{path}: {message}")]
     NotProperties {
-        /// The file.
         path: PathBuf,
-        /// What is wrong, and in which line.
+        /// The line and the reason.
         message: String,
     },
-    /// A setting of Kafka that would be dangerous to ignore.
+    /// A Kafka setting that would be dangerous to ignore.
     #[error("{origin}: {key} is rejected: {reason}")]
     Refused {
         /// File or variable.
         origin: String,
-        /// The setting.
         key: String,
-        /// Why, and what to do.
+        /// The reason and the remedy.
         reason: String,
     },
     /// No setting has this name.
@@ -66,34 +59,33 @@ pub enum ConfigError {
         origin: String,
         /// The name as written.
         key: String,
-        /// `; did you mean …?`, or nothing.
+        /// `; did you mean …?`, or empty.
         hint: String,
     },
-    /// The value does not fit the setting.
+    /// The value is invalid for the setting.
     #[error("{origin}: {key} = {value:?} is invalid; expected {allowed}")]
     BadValue {
         /// File, variable or flag.
         origin: String,
-        /// The setting.
         key: String,
         /// The value as written.
         value: String,
-        /// What the setting takes.
+        /// A description of the allowed values.
         allowed: String,
     },
-    /// Settings that contradict each other.
+    /// The merged settings conflict or are out of range.
     #[error("invalid configuration: {0}")]
     Contradiction(String),
 }
 
-/// A configuration, and where it comes from.
+/// A loaded configuration, with the origins of its values.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// The values in force, and their origins.
+    /// The effective values and their origins.
     pub merged: Merged,
-    /// What came of settings of Kafka.
+    /// The result of translating Kafka settings.
     pub from_kafka: FromKafka,
-    /// What is wrong; empty after [`read`].
+    /// Validation errors; always empty after [`read`].
     pub problems: Vec<ConfigError>,
 }
 
@@ -109,9 +101,11 @@ impl Loaded {
     }
 }
 
-/// The empty variable that disables an authorizer which authentication would have enabled, or that opens a controller-only node.
+/// The origin of an empty variable that disables an authorizer which authentication would have enabled, or
+/// that leaves a controller-only node unprotected.
 ///
-/// Compose files pass an unset variable as an empty one, but without a configuration file an empty value is also the only way to disable the authorizer.
+/// Compose files pass an unset variable as an empty one, but without a configuration file an empty value is
+/// also the only way to disable the authorizer.
 fn variable_that_disables_authorizer(merged: &Merged) -> Option<&String> {
     let Merged { config, origins, .. } = merged;
     let is_disabled = config.authorizer_class_name == Authorizer::Off
@@ -121,7 +115,7 @@ fn variable_that_disables_authorizer(merged: &Merged) -> Option<&String> {
         .filter(|origin| is_disabled && origin.starts_with("environment variable"))
 }
 
-/// As [`read`], for who wants to know nothing else.
+/// Like [`read`], but returns only the configuration.
 ///
 /// # Errors
 /// See [`ConfigError`].
@@ -133,8 +127,8 @@ pub fn load(
     read(file, environment, overrides).map(|loaded| loaded.merged.config)
 }
 
-/// Merges all sources. Each beats the former: `broker.toml`, or else `server.properties` and variables that start with `KAFKA_`; variables that start with
-/// `BROKER_`; and the overrides (name and value, from flags).
+/// Merges all sources, in increasing precedence: `broker.toml`, or else `server.properties` and `KAFKA_*`
+/// variables; `BROKER_*` variables; and `overrides`, the names and values from flags.
 ///
 /// # Errors
 /// See [`ConfigError`].
@@ -147,7 +141,7 @@ pub fn read(
     if loaded.problems.is_empty() { Ok(loaded) } else { Err(loaded.problems.swap_remove(0)) }
 }
 
-/// As [`read`], but continues after an invalid setting, and collects [`Loaded::problems`].
+/// Like [`read`], but continues after an invalid setting and collects [`LoadedConfig::problems`].
 ///
 /// # Errors
 /// The file cannot be read or parsed.
@@ -160,7 +154,7 @@ pub fn read_all(
     let is_mounted_for_bitnami = file == Some(Path::new(bitnami::MOUNTED_FILE));
     let has_file = file.is_some();
     let file = file.map(File::read).transpose()?;
-    // What is no text is no name of ours.
+    // A name that is not UTF-8 cannot be a setting.
     let mut environment: Vec<(String, OsString)> =
         environment.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
     let mut merged = Merged::default();
@@ -183,7 +177,7 @@ pub fn read_all(
     let mounted = of_kafka.as_ref().filter(|_| is_mounted_for_bitnami);
     let overriding = mounted.map(|file| bitnami::overriding(file, &settings)).unwrap_or_default();
     if let Some((origin, entries)) = &own {
-        // Who has a file of this broker means no variables that somebody else has set for Kafka.
+        // With a `broker.toml`, `KAFKA_*` variables are assumed to be meant for another program.
         problems.extend(entries.iter().filter_map(|(key, value)| merged.apply(origin, key, value).err()));
         beside_own_file = settings.into_iter().chain(default_listeners).collect();
     } else {
@@ -222,7 +216,8 @@ pub fn read_all(
     problems.extend(merged.settle_listen().err());
     problems.extend(security::check_beside_own_file(&beside_own_file, &merged).err());
     if own.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
-        // Version 0.2.0 chose an id because of such variables, and the data directory has it.
+        // Release 0.2.0 generated a node id when such variables were set, and stored it in the data
+        // directory.
         merged.config.node_id = stored_node_id(&merged.config).unwrap_or(merged.config.node_id);
     }
     choose_node_id(&mut merged.config);
@@ -241,7 +236,8 @@ pub fn read_all(
     Ok(Loaded { merged, from_kafka, problems })
 }
 
-/// What a container image sets, so that everything else beats it: `listen=0.0.0.0:9092 data_dir=/var/lib/broker`.
+/// The variable with a container image's defaults, which every other source overrides:
+/// `listen=0.0.0.0:9092 data_dir=/var/lib/broker`.
 const DEFAULTS: &str = "BROKER_DEFAULTS";
 
 fn apply_defaults(merged: &mut Merged, environment: &[(String, OsString)]) -> Result<(), ConfigError> {
@@ -254,7 +250,7 @@ fn apply_defaults(merged: &mut Merged, environment: &[(String, OsString)]) -> Re
     Ok(())
 }
 
-/// Whether a volume is mounted there.
+/// Whether `dir` is a mount point.
 fn is_mounted(folder: &Path) -> bool {
     let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev()).ok();
     let parent = folder.parent().and_then(device);
@@ -264,7 +260,7 @@ fn is_mounted(folder: &Path) -> bool {
 /// The first id that Kafka would generate.
 const FIRST_CHOSEN_ID: i32 = 1001;
 
-/// -1 stands for the id that the data directory has, or else [`FIRST_CHOSEN_ID`].
+/// Replaces a node id of -1 with the id stored in the data directory, or else [`FIRST_GENERATED_ID`].
 fn choose_node_id(config: &mut Config) {
     if config.node_id == -1 {
         config.node_id = stored_node_id(config).unwrap_or(FIRST_CHOSEN_ID);
@@ -272,13 +268,15 @@ fn choose_node_id(config: &mut Config) {
 }
 
 fn stored_node_id(config: &Config) -> Option<i32> {
-    // What is wrong with the directory is told when it is opened.
+    // Errors are reported later, when the directory is opened.
     identity::read(&config.data_dir).ok().flatten().map(|known| known.node_id)
 }
 
-/// A variable that somebody else is known to make counts only where its name and its value are those of a setting.
+/// Applies `BROKER_<key>`. A variable that other programs are known to set is ignored unless it is also a
+/// valid setting.
 fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), ConfigError> {
-    // Compose files pass an unset variable as an empty one, which must not replace secured listeners or an authorizer.
+    // Compose files pass an unset variable as an empty one, which must not replace secured listeners or an
+    // authorizer.
     let name = normalised(key);
     let is_protected = security::PROTOCOL_SETTINGS.contains(&name.as_str())
         || (name == security::AUTHORIZER && merged.origins.contains_key(security::AUTHORIZER));
@@ -308,16 +306,17 @@ fn apply_variable(merged: &mut Merged, key: &str, value: &OsStr) -> Result<(), C
     }
 }
 
-/// What a file holds, in its order.
+/// The entries of a configuration file.
 enum File {
-    /// `broker.toml`: its path, and names with values.
+    /// `broker.toml`: its path, and its name-value pairs.
     Own(String, Vec<(String, String)>),
     /// `server.properties`.
     OfKafka(Vec<Given>),
 }
 
 impl File {
-    /// The name says which of the two it is. Where it does not (`/dev/stdin`, `kafka.conf`), what is no TOML and has settings of Kafka is Kafka's.
+    /// Detects the format from the file name. If that is inconclusive (`/dev/stdin`, `kafka.conf`), a file
+    /// that is not valid TOML and contains Kafka settings is read as properties.
     fn read(path: &Path) -> Result<File, ConfigError> {
         let bytes = std::fs::read(path)
             .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
@@ -357,7 +356,8 @@ impl File {
     }
 }
 
-/// `num.partitions = 3` is a table in TOML; joining the names again lets people write Kafka's names as they are.
+/// Joins nested keys with dots. TOML parses `num.partitions = 3` as a table, so this lets Kafka's names be
+/// written unquoted.
 fn flatten(prefix: &str, table: &toml::Table, entries: &mut Vec<(String, String)>) {
     for (name, value) in table {
         let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
@@ -404,21 +404,21 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_refused_with_the_nearest_known_one() {
-        let error = from_text("num_partition = 3").expect_err("refused").to_string();
+        let error = from_text("num_partition = 3").expect_err("rejected").to_string();
         assert_eq!(error, "broker.toml: unknown setting num_partition; did you mean num_partitions?");
-        let error = from_text("zzzzzzzzzz = 1").expect_err("refused").to_string();
+        let error = from_text("zzzzzzzzzz = 1").expect_err("rejected").to_string();
         assert_eq!(error, "broker.toml: unknown setting zzzzzzzzzz");
     }
 
     #[test]
     fn a_bad_value_names_key_value_and_what_is_allowed() {
-        let error = from_text("durability = \"maybe\"").expect_err("refused").to_string();
+        let error = from_text("durability = \"maybe\"").expect_err("rejected").to_string();
         assert_eq!(error, "broker.toml: durability = \"maybe\" is invalid; expected one of: sync, write");
     }
 
     #[test]
     fn flags_win_over_variables_and_variables_over_the_file() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("broker.toml");
         std::fs::write(&path, "node_id = 7\ncores = \"0\"\nlisten = \"127.0.0.1:1\"").expect("written");
         let variables = variables(&[("BROKER_NODE_ID", "8"), ("BROKER_CORES", "1")]);
@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn a_mistyped_variable_is_refused() {
-        let error = load(None, variables(&[("BROKER_CORSE", "1")]), &[]).expect_err("refused").to_string();
+        let error = load(None, variables(&[("BROKER_CORSE", "1")]), &[]).expect_err("rejected").to_string();
         assert_eq!(error, "environment variable BROKER_CORSE: unknown setting CORSE; did you mean cores?");
     }
 
@@ -456,7 +456,7 @@ mod tests {
         ]);
         let config = load(None, of_service, &[]).expect("accepted");
         assert_eq!(config, Config { node_id: 3, ..Config::default() });
-        let error = load(None, variables(&[("BROKER_PORT", "9093")]), &[]).expect_err("refused").to_string();
+        let error = load(None, variables(&[("BROKER_PORT", "9093")]), &[]).expect_err("rejected").to_string();
         assert!(error.starts_with("environment variable BROKER_PORT: unknown setting PORT"), "{error}");
     }
 
@@ -467,7 +467,7 @@ mod tests {
         let others = [(no_text(), no_text()), ("LS_COLORS".into(), no_text())];
         assert!(load(None, others.into_iter(), &[]).is_ok());
         let ours = [(OsString::from("BROKER_DATA_DIR"), no_text())];
-        let error = load(None, ours.into_iter(), &[]).expect_err("refused").to_string();
+        let error = load(None, ours.into_iter(), &[]).expect_err("rejected").to_string();
         assert!(error.contains("BROKER_DATA_DIR") && error.contains("expected valid UTF-8"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! The types of settings: how each is written in a file, a variable or a flag, and what is allowed.
+//! The types of settings, with their syntax in files, variables and flags.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,15 +7,14 @@ use std::path::PathBuf;
 
 use coord::config::ConfigType;
 
-/// A type that a setting can have: read from text, written back as a TOML value.
+/// The type of a setting, which is parsed from text and formatted as TOML.
 pub trait Value: Sized {
-    /// Reads the value; the error says what is allowed.
+    /// Parses a value. The error describes the allowed values.
     fn read(text: &str) -> Result<Self, String>;
-    /// The value as it stands in a TOML file.
     fn to_toml(&self) -> String;
-    /// The value as clients are told it; none if it is absent.
+    /// Formats the value for DescribeConfigs; `None` if it is unset.
     fn to_text(&self) -> Option<String>;
-    /// The type as clients are told it.
+    /// The type that DescribeConfigs reports.
     const KIND: ConfigType;
 }
 
@@ -48,7 +47,7 @@ impl Value for f64 {
         format!("{self:?}")
     }
     fn to_text(&self) -> Option<String> {
-        // As Java writes it, which is how Kafka tells its defaults.
+        // Java's format, in which Kafka reports its defaults.
         Some(if self.abs() >= 1e7 { format!("{self:E}") } else { format!("{self:?}") })
     }
     const KIND: ConfigType = ConfigType::Double;
@@ -97,12 +96,13 @@ impl Value for PathBuf {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// A cluster id with its spelling. Many that people use have stray bits in the last character, which Kafka preserves.
+/// A cluster id with its original text. Many ids in use have stray bits in the last character, which Kafka
+/// preserves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterId {
-    /// What nodes store and compare.
+    /// The value that nodes store and compare.
     pub uuid: uuid::Uuid,
-    /// What clients are told.
+    /// The text reported to clients.
     pub text: String,
 }
 
@@ -138,7 +138,7 @@ impl Value for Paths {
     const KIND: ConfigType = ConfigType::List;
 }
 
-/// The items of a comma-separated list. An array in TOML arrives as it is written there.
+/// Splits a comma-separated list, or the text of a TOML array.
 fn list_items(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     text.split(',').map(|item| item.trim().trim_matches(['"', '\''])).filter(|item| !item.is_empty())
@@ -188,7 +188,7 @@ impl HostPort {
     /// # Errors
     /// The name does not resolve, or this machine does not have the address.
     pub fn local_ip(&self) -> std::io::Result<IpAddr> {
-        // Any free port tells.
+        // Binding an ephemeral port checks that the address is local.
         Ok(UdpSocket::bind((self.host.as_str(), 0))?.local_addr()?.ip())
     }
 }
@@ -269,11 +269,11 @@ impl fmt::Display for ByteSize {
 pub enum Cores {
     /// Every core that the process may use.
     All,
-    /// These, in this order: shard 0 on the first.
+    /// The listed cores, in shard order.
     List(Vec<usize>),
 }
 
-/// More shards than this are not supported.
+/// The maximum number of shards.
 pub const CORES_MAX: usize = 1024;
 
 impl Value for Cores {
@@ -325,7 +325,7 @@ impl fmt::Display for Cores {
     }
 }
 
-/// A setting that lists some of a few words, in an order that may matter.
+/// Defines a setting type that is an ordered list of keywords from a fixed set.
 macro_rules! words_value {
     ($(#[$doc:meta])* $name:ident of $words:expr, by default $default:expr, at least $least:expr) => {
         $(#[$doc])*
@@ -368,22 +368,22 @@ words_value! {
 }
 
 words_value! {
-    /// Mechanisms of SASL.
+    /// SASL mechanisms.
     SaslMechanisms of ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER", "GSSAPI"], by default ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER", "GSSAPI"], at least []
 }
 
 words_value! {
-    /// Versions of TLS.
+    /// TLS protocol versions.
     TlsVersions of ["TLSv1.2", "TLSv1.3"], by default ["TLSv1.2", "TLSv1.3"], at least []
 }
 
 words_value! {
-    /// Protocols of groups.
+    /// Group rebalance protocols.
     RebalanceProtocols of ["classic", "consumer", "share", "streams"], by default ["classic", "consumer", "streams"], at least ["classic"]
 }
 
 words_value! {
-    /// What a process does in its cluster.
+    /// The roles of a node in its cluster.
     ProcessRoles of ["broker", "controller"], by default ["broker", "controller"], at least []
 }
 
@@ -393,13 +393,13 @@ impl ProcessRoles {
         self.0.iter().any(|role| role == "broker")
     }
 
-    /// Whether the process votes on the metadata.
+    /// Whether the process votes in the metadata quorum.
     pub fn controller(&self) -> bool {
         self.0.iter().any(|role| role == "controller")
     }
 }
 
-/// A setting that is one of a few words.
+/// Defines an enum setting type with one keyword per variant.
 macro_rules! word_value {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal),* $(,)? }) => {
         $(#[$doc])*
@@ -440,11 +440,11 @@ macro_rules! word_value {
 pub(crate) use word_value;
 
 word_value! {
-    /// What an acknowledgement promises.
+    /// The durability guarantee of an acknowledgement.
     Durability {
-        /// The data is synced: it survives loss of power.
+        /// The data is fsynced, and survives a power failure.
         Sync = "sync",
-        /// The data is handed to the device and synced a little later.
+        /// The data is written to the device, and fsynced shortly afterward.
         Write = "write",
     }
 }
@@ -454,7 +454,7 @@ word_value! {
     IoBackend {
         /// io_uring where it is available, otherwise epoll.
         Auto = "auto",
-        /// io_uring, or no start.
+        /// io_uring. Startup fails if it is unavailable.
         IoUring = "io_uring",
         /// epoll with I/O threads.
         Epoll = "epoll",
@@ -466,7 +466,7 @@ word_value! {
     FileIo {
         /// Direct I/O where it is supported, otherwise buffered I/O.
         Auto = "auto",
-        /// Direct I/O, or no start.
+        /// Direct I/O. Startup fails if it is unsupported.
         Direct = "direct",
         /// Through the page cache.
         Buffered = "buffered",
@@ -480,43 +480,38 @@ word_value! {
         Auto = "auto",
         /// Busy partitions write directly to their segments.
         Always = "always",
-        /// They are always written twice.
+        /// Small batches are always written twice.
         Off = "off",
     }
 }
 
 word_value! {
-    /// Which replica consumers are told to read from (KIP-392).
+    /// Selects the preferred read replica of a consumer (KIP-392).
     ReplicaSelector {
-        /// The leader.
         Leader = "org.apache.kafka.common.replica.LeaderSelector",
-        /// One in the consumer's rack, if there is one in sync.
+        /// An in-sync replica in the consumer's rack, if there is one.
         RackAware = "org.apache.kafka.common.replica.RackAwareReplicaSelector",
     }
 }
 
 word_value! {
-    /// Where answers are sent without a copy in the kernel.
+    /// Which connections use zero-copy sends for responses.
     ZeroCopy {
-        /// On connections to other machines, as long as the kernel does not copy after all.
+        /// Connections to other hosts, unless the kernel copies the data anyway.
         Auto = "auto",
-        /// Everywhere.
         Always = "always",
-        /// Nowhere.
         Off = "off",
     }
 }
 
 word_value! {
-    /// Which groups may change their protocol while they have members.
+    /// The directions in which a non-empty group may change its protocol.
     GroupMigration {
-        /// Both ways.
         Bidirectional = "bidirectional",
         /// From classic to consumer only.
         Upgrade = "upgrade",
         /// From consumer to classic only.
         Downgrade = "downgrade",
-        /// Neither way.
         Disabled = "disabled",
     }
 }
@@ -524,14 +519,13 @@ word_value! {
 word_value! {
     /// How log lines are written.
     LogFormat {
-        /// For people and for journald.
+        /// For terminals and journald.
         Text = "text",
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = "json",
     }
 }
 
-/// An address as `host:port`.
 impl From<SocketAddr> for HostPort {
     fn from(address: SocketAddr) -> Self {
         HostPort { host: address.ip().to_string(), port: address.port() }

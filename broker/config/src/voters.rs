@@ -1,4 +1,4 @@
-//! Who belongs to a cluster, as it stands in the configuration.
+//! The type of `controller.quorum.voters`.
 
 use std::fmt;
 
@@ -6,26 +6,23 @@ use coord::config::ConfigType;
 
 use crate::values::{HostPort, Value};
 
-/// The controllers of a cluster and where other nodes reach them: `1@host:port,2@host:port`. Empty: this node by itself is the cluster.
+/// The ids and addresses of a cluster's controllers: `1@host:port,2@host:port`. Empty on a standalone node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QuorumVoters(pub Vec<QuorumVoter>);
 
-/// One controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumVoter {
-    /// Its `node.id`.
+    /// The voter's `node.id`.
     pub id: i32,
-    /// Its internal listener, as others reach it.
+    /// The advertised address of its internal listener.
     pub address: HostPort,
 }
 
 impl QuorumVoters {
-    /// The address of a voter.
     pub fn address(&self, id: i32) -> Option<&HostPort> {
         self.0.iter().find(|voter| voter.id == id).map(|voter| &voter.address)
     }
 
-    /// Whether there is none: a node by itself.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -10,16 +10,16 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::limits::{MEMORY, Share, Shortage, account};
 
-/// The limit for a body, or for one object of a stream.
+/// The size limit of a body, or of one object in a streamed body.
 pub const BYTES_MAX: usize = 8 << 20;
-/// A body, its parsed strings, and a Kafka request with its frame.
+/// The copies that are charged: the body, its parsed strings, the Kafka request and its frame.
 pub const COPIES: usize = 4;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long memory stays reserved for the part of a body that has not arrived.
 const LEASE: Duration = Duration::from_millis(250);
-/// What is reserved for a body of unknown length.
+/// The assumed size of a body of unknown length.
 const EXPECTED_BYTES: usize = 1 << 20;
-/// Brackets and commas in a body that is parsed with serde.
+/// The maximum number of brackets and commas in a body that is parsed with serde.
 const JSON_TOKENS_MAX: usize = 100_000;
 /// A `serde_json::Value` with one member takes 700 bytes for three tokens.
 const JSON_TOKEN_BYTES: usize = 240;
@@ -90,10 +90,10 @@ impl Body {
     }
 }
 
-/// The part of a body that has arrived and is not handled yet.
+/// The received but unprocessed part of a body.
 ///
-/// A large body first waits for all its memory, so that partial bodies cannot fill the budget. A slow one then gives
-/// back what it does not use yet.
+/// A large body first reserves all its memory, so that partial bodies cannot exhaust the budget. A slow body
+/// then releases the unused part of the reservation.
 pub(crate) struct Received {
     bytes: Vec<u8>,
     expected_bytes: usize,

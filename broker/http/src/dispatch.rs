@@ -1,4 +1,5 @@
-//! Runs a port's handler, on the connection's thread or on another one, and charges the response to its client.
+//! Runs a port's handler, on the connection's thread or on another one, and charges the response to its
+//! client.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,13 +22,13 @@ use crate::limits::account::{self, Account};
 /// Handles the requests of a port.
 pub type Handler = Box<dyn Fn(Request) -> LocalBoxFuture<'static, Reply>>;
 
-/// An error aborts the connection, so that the client cannot take a truncated body for the whole.
+/// An error aborts the connection, so that the client cannot mistake a truncated body for a complete one.
 type Chunk = Result<Bytes, Shortage>;
 
 /// A response, and its body if that is a stream.
 pub type Output = (Response, Option<LocalBoxStream<'static, Chunk>>);
 
-/// A request as it has arrived.
+/// An unparsed request with the details of its connection.
 pub struct Arrival {
     pub port: Port,
     pub request: hyper::Request<Incoming>,
@@ -35,7 +36,7 @@ pub struct Arrival {
     pub channel: Channel,
 }
 
-/// The memory of a request's head. Handlers and the audit log keep copies of the URL.
+/// The memory of a request's URL and headers. Handlers and the audit log keep copies of the URL.
 fn head_bytes(request: &hyper::Request<Incoming>) -> usize {
     const URL_COPIES: usize = 5;
     let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
@@ -66,7 +67,7 @@ pub async fn handle(handler: &Handler, Arrival { port, request, peer, channel }:
     (response, None)
 }
 
-/// Ends a step of the account with each chunk. The request also ends if there is none.
+/// Ends an accounting step with each chunk. A final empty chunk ends the request even if the stream is empty.
 fn charge_chunks(chunks: LocalBoxStream<'static, Bytes>, is_head: bool) -> LocalBoxStream<'static, Chunk> {
     // hyper does not poll the body of a response to HEAD.
     if is_head {

@@ -1,4 +1,4 @@
-//! The console's page and what belongs to it: files of `web`, which are part of the binary.
+//! Serves the console's static assets from `web/`, which are embedded in the binary.
 
 use broker_config::console::Console;
 use hyper::{Method, header};
@@ -6,7 +6,7 @@ use hyper::{Method, header};
 use crate::http::{Request, Response};
 use crate::state::Admin;
 
-/// Nothing but what this port itself serves is loaded, run or talked to, and no other page may show this one.
+/// Restricts scripts, styles, images and connections to this origin, and forbids framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -53,7 +53,8 @@ static FILES: &[File] = files! {
     "znodes.js" "text/javascript; charset=utf-8",
 };
 
-/// A file, if one is asked for: `/` is the page for browsers, and a list for others.
+/// Serves a static asset; `None` if the request is not for one. `/` is the console's page only for clients
+/// that accept HTML.
 pub fn answer(admin: &Admin, request: &Request) -> Option<Response> {
     if request.method != Method::GET || admin.broker.config.console == Console::Off {
         return None;

@@ -1,11 +1,13 @@
-//! Admits requests: those of the cluster's users, and those of the operator, who may do everything.
+//! Admits requests from the cluster's users and from the operator, who has full access.
 //!
-//! With `admin_token_file` the operator is who has the token. Without it, it is who comes from this machine, or nobody where access control lists are in force; and
-//! because browsers on this machine show pages of others, these must not be able to ask in its name:
-//! - a page of another site says so itself (`Origin`, `Sec-Fetch-Site`), and cannot send JSON without asking first, which is not answered;
-//! - a site that gives its own name this machine's address is known by that name (`Host`).
+//! With `admin_token_file`, the operator is the holder of the token. Without it, any local client is the
+//! operator, unless ACLs are enforced. Web pages in a local browser must not be able to use that access:
 //!
-//! The second check, against DNS rebinding, also covers the routes outside the console: see [`check_host`].
+//! - Cross-site requests are detected by `Origin` and `Sec-Fetch-Site`. They also cannot send JSON without a
+//!   CORS preflight, which is never granted.
+//! - DNS rebinding is detected by the `Host` header.
+//!
+//! The `Host` check also covers the routes outside the console: see [`check_host`].
 
 use broker_config::authorizer::rules_in_force;
 use broker_config::console::Console;
@@ -19,18 +21,19 @@ use crate::limits::{REQUESTS, Tenant, account};
 use crate::state::Admin;
 
 const FETCH_SITE: &str = "sec-fetch-site";
-/// Whoever passes on requests of others adds one of these.
+/// Headers that indicate a proxied request.
 const PASSED_ON: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
-/// Whether the request has the token, if there is one.
+/// Whether the request has the admin token, or no token is configured.
 pub fn is_known(admin: &Admin, request: &Request) -> bool {
     let token = admin.broker.admin_token.as_ref();
     token.is_none_or(|token| request.token().is_some_and(|given| token.is_same(given.as_bytes())))
 }
 
-/// Without a token, refuses a request outside the console whose `Host` is not a name of this node.
+/// If no token is configured, rejects a request outside the console whose `Host` is not a name of this node.
 ///
-/// Health checks are exempt, and so are the metrics on a port that is bound to the network: probes and scrapers use names that the node cannot know.
+/// Health checks are exempt, and so are the metrics on a port that is bound to the network: probes and
+/// scrapers use names that the node cannot know.
 pub fn check_host(admin: &Admin, request: &Request) -> Result<(), Response> {
     let is_exempt = match request.path.first().map(String::as_str) {
         Some("health") => true,
@@ -82,14 +85,15 @@ fn check_site(request: &Request) -> Result<(), Response> {
     }
 }
 
-/// Counts a request that has no user among those in progress on the admin port.
+/// Counts a request without a user against the admin port's limit on in-flight requests.
 pub fn admit_address(request: &Request) -> Result<(), Response> {
     // Anonymous clients of the other ports must not lock out a scraper on their host.
     let tenant = Tenant::named(Tenant::of_address(request.peer.ip()));
     Ok(account::admit(&REQUESTS[Port::Admin as usize], tenant)?)
 }
 
-/// Counts the request among those in progress, and charges its resources to the caller.
+/// Counts the request against its port's limit on in-flight requests, and charges its resources to the
+/// caller.
 fn open_account(caller: Caller) -> Result<Caller, Response> {
     let tenant = match caller.policy {
         Some(_) => Tenant::of_user(&caller.session.principal, caller.session.client_address),
@@ -100,7 +104,7 @@ fn open_account(caller: Caller) -> Result<Caller, Response> {
     Ok(caller)
 }
 
-/// The caller of a request to the registry or the proxy.
+/// Authenticates and admits a request to the registry or the proxy.
 pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
     open_account(identify(admin, request, port).await?)
 }
@@ -141,7 +145,7 @@ async fn identify(admin: &Admin, request: &Request, port: Port) -> Result<Caller
     Ok(caller)
 }
 
-/// The caller of a request to the console.
+/// Authenticates and admits a request to the console.
 pub async fn admit_to_console(admin: &Admin, request: &Request) -> Result<Caller, Response> {
     open_account(identify_in_console(admin, request).await?)
 }
@@ -174,7 +178,7 @@ async fn enforces_acls(admin: &Admin) -> bool {
     enforces.await
 }
 
-/// Refuses whoever may not act as the operator. The token was checked before.
+/// Rejects clients that may not act as the operator. The token must already have been checked.
 async fn check_operator(admin: &Admin, request: &Request) -> Result<(), Response> {
     let refuse = |text: &str| Err(Response::error(403, text));
     if admin.broker.admin_token.is_none() {
@@ -200,7 +204,7 @@ async fn check_operator(admin: &Admin, request: &Request) -> Result<(), Response
     check_site(request)
 }
 
-/// Refuses changes in a read-only console, and those that a form could send.
+/// Rejects changes in a read-only console, and requests that an HTML form could send.
 pub fn check_change(admin: &Admin, request: &Request) -> Result<(), Response> {
     if admin.broker.config.console == Console::ReadOnly {
         return Err(Response::error(403, "the console is read-only (console = \"read-only\")"));
@@ -221,7 +225,7 @@ fn is_of_another_site(request: &Request) -> bool {
     says_so || is_other
 }
 
-/// Without the port.
+/// Strips the port from a `Host` header.
 fn host_name(host: &str) -> &str {
     match host.rfind(':') {
         Some(colon) if !host.ends_with(']') => &host[..colon],
@@ -229,7 +233,7 @@ fn host_name(host: &str) -> &str {
     }
 }
 
-/// Whether no other site can have this name.
+/// Whether `host` is safe from DNS rebinding: an IP address, a localhost name or the configured name.
 fn is_of_this_machine(host: &str, configured: &str) -> bool {
     let address = host.trim_start_matches('[').trim_end_matches(']');
     let host = host.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! Requests and answers as the pages see them, and what every answer says to a browser.
+//! The request and response types of handlers, and the security headers of every response.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -16,16 +16,16 @@ use serde::de::DeserializeOwned;
 use crate::body::{self, Body, BodyError};
 use crate::limits::{self, Shortage, account};
 
-/// Each costs many times the bytes that the client sends for it.
+/// A parsed segment or parameter takes many times its size on the wire.
 const PATH_SEGMENTS_MAX: usize = 32;
 const PARAMETERS_MAX: usize = 256;
 
-/// Runs a task on this port's thread. Boxing it spares the build a copy of the task machinery.
+/// Runs a task on this port's thread. Boxing avoids monomorphizing Tokio's task code for each future.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
     tokio::task::spawn_local(task.boxed_local());
 }
 
-/// What TLS says about a connection.
+/// The TLS state of a connection.
 #[derive(Debug, Clone, Default)]
 pub struct Channel {
     /// False for plain HTTP.
@@ -54,7 +54,7 @@ impl Reply {
             }
             Some(Bytes::from(chunk))
         });
-        // A fast reader would keep the thread from its other connections.
+        // Yield, so that a fast reader cannot starve the thread's other connections.
         let chunks = stream::iter(chunks).then(|chunk| tokio::task::yield_now().map(|()| chunk));
         Reply { response: Response::new(200, content_type, ""), stream: Some(chunks.boxed_local()) }
     }
@@ -90,30 +90,26 @@ impl From<BodyError> for Response {
     }
 }
 
-/// What is asked for.
+/// A parsed request whose body has not been read yet.
 pub struct Request {
-    /// GET, POST …; GET for HEAD, too.
+    /// HEAD is mapped to GET.
     pub method: Method,
-    /// The parts of the path between slashes, decoded.
+    /// The percent-decoded path segments.
     pub path: std::rc::Rc<[String]>,
-    /// After the question mark.
     pub query: Query,
-    /// The head.
     pub headers: HeaderMap,
-    /// Who asks.
     pub peer: SocketAddr,
-    /// The connection's TLS state.
     pub channel: Channel,
     pub(crate) body: Body,
-    /// What the body names, for the audit log.
+    /// Details that the handler adds to the audit log.
     pub audit: std::rc::Rc<AuditNotes>,
 }
 
 impl Request {
-    /// Takes a request apart.
+    /// Parses the URL of a request.
     ///
     /// # Errors
-    /// Its path is not text, or its URL has too many parts.
+    /// The path is not UTF-8, or the URL has too many segments or parameters.
     pub fn new(
         request: hyper::Request<Body>,
         peer: SocketAddr,
@@ -143,7 +139,7 @@ impl Request {
         })
     }
 
-    /// A header that is text.
+    /// The value of a header, if it is present and visible ASCII.
     pub fn header(&self, name: impl header::AsHeaderName) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -168,15 +164,15 @@ impl Request {
         path.strip_suffix(&[String::new()]).unwrap_or(path).iter().map(String::as_str).collect()
     }
 
-    /// The body, read as JSON.
+    /// Reads the body and parses it as JSON.
     ///
     /// # Errors
-    /// It is too large, does not come, or is not what is expected.
+    /// The body is too large, times out or is invalid.
     pub async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Response> {
         Ok(body::parse_json(&self.body.read_all().await?)?)
     }
 
-    /// Names what the request changes in the audit log.
+    /// Records the changed object for the audit log.
     pub fn note_object(&self, object: &impl Serialize) {
         self.audit
             .object
@@ -184,10 +180,10 @@ impl Request {
     }
 }
 
-/// What a handler adds to its request's line in the audit log.
+/// A handler's additions to the audit log entry of its request.
 #[derive(Debug, Default)]
 pub struct AuditNotes {
-    /// What the request changes.
+    /// The changed object, as JSON.
     pub object: std::cell::OnceCell<String>,
     /// The request usually changes nothing, and has a line of its own if it does.
     pub is_logged_separately: std::cell::Cell<bool>,
@@ -198,7 +194,7 @@ pub struct AuditNotes {
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads it; what is no UTF-8 is replaced.
+    /// Parses a query string. Invalid UTF-8 becomes replacement characters.
     pub fn parse(text: &str) -> Query {
         Query(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
@@ -208,22 +204,22 @@ impl Query {
         form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish()
     }
 
-    /// A value, if there is one; an empty one is none.
+    /// The value of a parameter. An empty value counts as absent.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.given(name).filter(|value| !value.is_empty())
     }
 
-    /// A value, which may be empty.
+    /// The value of a parameter, even if it is empty.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// A value that has to be there, and may be empty.
+    /// The value of a required parameter, which may be empty.
     pub fn needed(&self, name: &str) -> Result<&str, Response> {
         self.given(name).ok_or_else(|| Response::error(400, format!("missing query parameter {name:?}")))
     }
 
-    /// A number.
+    /// Parses an optional numeric parameter.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Response> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let number = text.trim().parse();
@@ -232,7 +228,7 @@ impl Query {
         })
     }
 
-    /// Whether something is asked for: `name`, `name=true` and `name=1`.
+    /// Whether a flag is set: `name`, `name=true`, `name=yes` or `name=1`.
     pub fn flag(&self, name: &str) -> bool {
         matches!(self.given(name).map(str::to_lowercase).as_deref(), Some("" | "1" | "true" | "yes"))
     }
@@ -254,31 +250,26 @@ impl Query {
     }
 }
 
-/// What is answered.
+/// A response with a buffered body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    /// 200, 404 …
     pub status: u16,
-    /// The media type.
     pub content_type: &'static str,
-    /// The content.
     pub body: Bytes,
-    /// Further headers.
+    /// Headers that extend or override the default ones.
     pub headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Response {
-    /// Any content.
     pub fn new(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Response { status, content_type, body: body.into(), headers: Vec::new() }
     }
 
-    /// Plain text.
     pub fn text(status: u16, body: impl Into<String>) -> Self {
         Response::new(status, "text/plain; charset=utf-8", body.into())
     }
 
-    /// JSON.
+    /// A JSON response with status 200.
     pub fn json(body: &impl Serialize) -> Self {
         match serde_json::to_vec(body) {
             Ok(mut body) => {
@@ -289,18 +280,18 @@ impl Response {
         }
     }
 
-    /// What went wrong, as JSON: `{"error": "…"}`.
+    /// An error in the native format: `{"error": "…"}`.
     pub fn error(status: u16, message: impl Into<String>) -> Self {
         Response { status, ..Response::json(&serde_json::json!({ "error": message.into() })) }
     }
 
-    /// An error in Confluent's form. The first three digits of `code` are the status.
+    /// An error in Confluent's format. The first three digits of `code` are the status.
     pub fn coded(code: u32, message: &str) -> Self {
         let status = if code < 1000 { code } else { code / 100 } as u16;
         Response { status, ..Response::json(&serde_json::json!({ "error_code": code, "message": message })) }
     }
 
-    /// The message of an error in either form.
+    /// The message of an error in either format.
     pub fn message(&self) -> String {
         let body: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
         body["error"].as_str().or(body["message"].as_str()).unwrap_or_default().to_owned()
@@ -310,12 +301,12 @@ impl Response {
         self.status >= 400 && self.body.starts_with(b"{\"error_code\"")
     }
 
-    /// Gives an error the form of [`Response::error`].
+    /// Converts an error to the format of [`Response::error`].
     pub fn into_plain(self) -> Self {
         if self.is_coded() { Response::error(self.status, self.message()) } else { self }
     }
 
-    /// Gives an error Confluent's form.
+    /// Converts an error to Confluent's format.
     pub fn into_coded(self) -> Self {
         let code = match u32::from(self.status) {
             _ if self.status < 400 || self.is_coded() => return self,
@@ -325,13 +316,13 @@ impl Response {
         Response { body: Response::coded(code, &self.message()).body, ..self }
     }
 
-    /// With one more header.
+    /// Adds a header, unless its value is invalid.
     pub fn with(mut self, name: HeaderName, value: &str) -> Self {
         self.headers.extend(HeaderValue::from_str(value).ok().map(|value| (name, value)));
         self
     }
 
-    /// As it goes to the client.
+    /// Converts to a hyper response, adding the default headers.
     pub fn into_hyper(self) -> hyper::Response<Full<Bytes>> {
         let length = self.body.len();
         let mut response = hyper::Response::new(Full::new(self.body));
@@ -341,13 +332,13 @@ impl Response {
         headers.reserve(6);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
-        // No browser takes it for something else, or shows it to a foreign page.
+        // Prevents MIME sniffing and cross-origin embedding.
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
         headers.insert(
             const { HeaderName::from_static("cross-origin-resource-policy") },
             const { HeaderValue::from_static("same-origin") },
         );
-        // Said here, because an answer to HEAD has no body to count.
+        // Set explicitly, because a response to HEAD has no body to derive it from.
         if self.status != 304 {
             headers.insert(header::CONTENT_LENGTH, length.into());
         }
@@ -388,9 +379,9 @@ mod tests {
         assert_eq!((query.get("empty"), query.given("empty"), query.given("none")), (None, Some(""), None));
         assert_eq!(query.number::<usize>("limit"), Ok(Some(5)));
         assert_eq!(query.number::<usize>("none"), Ok(None));
-        assert_eq!(query.number::<usize>("search").expect_err("refused").status, 400);
+        assert_eq!(query.number::<usize>("search").expect_err("rejected").status, 400);
         assert!(query.flag("follow") && !query.flag("limit"));
-        assert_eq!(query.needed("group").expect_err("refused").status, 400);
+        assert_eq!(query.needed("group").expect_err("rejected").status, 400);
     }
 
     #[test]

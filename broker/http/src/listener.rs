@@ -1,4 +1,4 @@
-//! The connections of one port, with a limit on everything that a client can take.
+//! Accepts and serves the connections of one port, with a limit on every resource that a client can use.
 
 use std::convert::Infallible;
 use std::io;
@@ -42,7 +42,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(120);
 const OUT_OF_DESCRIPTORS_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may continue to send a body that was rejected.
 const LINGER: Duration = Duration::from_secs(5);
-/// What may wait in the kernel for a slow reader. Otherwise each would cost megabytes, and the CPU time to generate them.
+/// Limits the unsent data in the kernel. Otherwise each slow reader would cost megabytes, and the CPU time to
+/// generate them.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -108,7 +109,8 @@ impl Listener {
         if self.port == Port::Admin { TIMEOUT } else { KEEP_ALIVE }
     }
 
-    /// Whether a new connection can stay. Only the admin port may use the reserved file descriptors.
+    /// Returns whether a new connection can be accepted, evicting an idle one if necessary. Only the admin
+    /// port may use the reserved file descriptors.
     fn make_room(&self, connections: &Connections, stream: &TcpStream) -> bool {
         let is_reserved = descriptors::is_reserved(stream);
         if is_reserved && self.port != Port::Admin {
@@ -120,7 +122,8 @@ impl Listener {
         !is_full || connections.evict()
     }
 
-    /// The quota `connection_creation_rate`. Health checks are exempt.
+    /// Enforces the quota `connection_creation_rate`. The admin port is exempt, because it serves health
+    /// checks.
     async fn exceeds_rate(&self, rates: &mut RecentMap<IpAddr, Rate>, address: IpAddr) -> bool {
         if self.port == Port::Admin || !self.admin.is_ready() {
             return false;
@@ -134,7 +137,7 @@ impl Listener {
         is_over
     }
 
-    /// The first byte tells whether the client uses TLS.
+    /// Detects TLS from the first byte, and performs the handshake.
     async fn open(&self, stream: TcpStream) -> io::Result<(Box<dyn Socket>, Channel)> {
         let mut first = [0];
         stream.peek(&mut first).await?;
@@ -148,7 +151,7 @@ impl Listener {
     }
 
     async fn serve(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
-        // The kernel ends the connection of a client that does not take what is sent to it.
+        // The kernel closes the connection of a client that stops reading.
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(self.idle_timeout()));
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let _ = stream.set_nodelay(true);
@@ -165,7 +168,7 @@ impl Listener {
         });
         let mut server = http1::Builder::new();
         server.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX);
-        // Otherwise hyper may copy a response, which would end its charge.
+        // Otherwise hyper may copy a response, which would release its memory charge early.
         server.writev(true);
         server.serve_connection(TokioIo::new(&mut socket), service).await.map_err(io::Error::other)?;
         tokio::time::timeout(LINGER, discard_input(socket)).await?
@@ -193,7 +196,8 @@ impl Listener {
     }
 }
 
-/// Reads until the client closes. Closing with unread input resets the connection, and a client that is still sending would miss the response.
+/// Reads until the client closes. Closing with unread input resets the connection, and a client that is still
+/// sending would miss the response.
 async fn discard_input(mut socket: Box<dyn Socket>) -> io::Result<()> {
     let mut buffer = vec![0; 8 << 10];
     loop {

@@ -24,7 +24,7 @@ use crate::state::Admin;
 const LOGGER: &str = "broker::admin::server";
 
 const BACKLOG: i32 = 1024;
-/// Shards go first. With idle priority, health checks would time out on a busy machine.
+/// Shards take precedence. With idle priority, health checks would time out on a busy machine.
 const NICE: i32 = 10;
 
 /// The bound sockets of the HTTP ports.
@@ -33,7 +33,7 @@ pub struct Sockets {
     pub admin: StdListener,
     /// The schema registry.
     pub registry: Option<StdListener>,
-    /// Records.
+    /// The HTTP proxy.
     pub proxy: Option<StdListener>,
 }
 
@@ -111,7 +111,7 @@ fn serve(
 fn start_thread(name: &str, task: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     let run = move || {
-        // SAFETY: a plain call; process 0 is the calling thread on Linux.
+        // SAFETY: takes no pointers; id 0 is the calling thread on Linux.
         if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } != 0 {
             broker_log::warn!(error = %io::Error::last_os_error(), "cannot lower the priority of the HTTP thread");
         }

@@ -1,18 +1,20 @@
 //! Logging for the broker's crates.
 //!
 //! - the macros [`error!`], [`warn!`], [`info!`], [`debug!`] and [`trace!`], with the syntax of `tracing`'s;
-//! - [`subscriber`]: output formats, filters, levels that change at run time, and suppression of repeated lines.
+//! - [`subscriber`]: output formats, filters, levels that change at run time, and suppression of repeated
+//!   lines.
 //!
-//! Logger names are a public interface: operators use them in `log_filter` and in BROKER_LOGGER configs, and every log line shows
-//! one. They must not change when code moves, so they are not derived from module paths. Instead, a module that logs declares
+//! Logger names are a public interface: operators use them in `log_filter` and in BROKER_LOGGER configs, and
+//! every log line shows one. They must not change when code moves, so they are not derived from module paths.
+//! Instead, a module that logs declares
 //!
 //! ```text
 //! const LOGGER: &str = "broker::net::connection";
 //! ```
 //!
-//! The macros do not compile without that constant, or with a name outside `broker`. No other crate of the broker depends on
-//! `tracing`, so its macros cannot be used by accident. The only other logger is the audit log: `info!(target: "audit", ...)`
-//! and [`audit_change!`].
+//! The macros do not compile without that constant, or with a name outside `broker`. No other crate of the
+//! broker depends on `tracing`, so its macros cannot be used by accident. The only other logger is the audit
+//! log: `info!(target: "audit", ...)` and [`audit_change!`].
 
 pub mod subscriber;
 #[cfg(test)]
@@ -47,7 +49,8 @@ macro_rules! __log {
 #[doc(hidden)]
 pub const CHANGE: &str = "change";
 
-/// Logs a change to the audit log. Unlike other lines, it is never suppressed, so nobody can hide it behind many others.
+/// Logs a change to the audit log. Unlike other lines, it is never suppressed, so a flood of requests cannot
+/// hide it.
 #[macro_export]
 macro_rules! audit_change {
     ($($event:tt)+) => {

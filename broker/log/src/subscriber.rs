@@ -1,8 +1,12 @@
-//! Log lines: one event, one line, fields instead of prose, on standard error. The levels of loggers can be changed while the broker runs.
+//! The `tracing` subscriber, which writes one structured line per event to standard error. Log levels can be
+//! changed at run time.
 //!
-//! A logger is named like a module path (`broker::net`), or `root` for everything that no other logger stands for. Changes do not survive a restart, as in Kafka.
-//! Lines that repeat are counted instead of written: `repeats`. Names of loggers that have moved are understood: `aliases`.
-//! No value can end its line or control a terminal: `fields`.
+//! A logger is named like a module path (`broker::net`). `root` covers everything without a more specific
+//! logger. As in Kafka, level changes do not survive a restart.
+//!
+//! - `repeats`: suppresses and counts repeated lines;
+//! - `aliases`: former logger names;
+//! - `fields`: escaping, so that no value can end its line or control a terminal.
 
 mod aliases;
 mod fields;
@@ -23,13 +27,13 @@ use repeats::{LeaveOut, Repeats};
 
 const LOGGER: &str = "broker::process::logging";
 
-/// The logger that stands for all without a level of their own.
+/// The logger that provides the default level.
 pub const ROOT: &str = "root";
 
 /// The crates whose modules have loggers.
 const CRATES: [&str; 6] = ["broker", "coord", "glommio", "protocol", "storage", "tracing"];
 
-/// What Kafka calls its levels; there is nothing above an error here.
+/// Kafka's level names with their `tracing` equivalents. `tracing` has no level above error.
 const LEVELS: [(&str, &str); 6] = [
     ("DEBUG", "debug"),
     ("ERROR", "error"),
@@ -39,7 +43,7 @@ const LEVELS: [(&str, &str); 6] = [
     ("WARN", "warn"),
 ];
 
-/// The logging of this process.
+/// The process-wide logging state.
 static LOGGING: OnceLock<Logging> = OnceLock::new();
 
 struct Logging {
@@ -59,7 +63,7 @@ pub fn check_filter(directives: &str) -> Result<(), String> {
     parse(directives).map(drop)
 }
 
-/// Sets up logging for the whole process; the error says what is wrong with the filter.
+/// Installs the global subscriber. Fails if the filter is invalid.
 pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
     let filter = parse(directives)?;
     // journald adds the time itself.
@@ -85,7 +89,7 @@ pub fn start(directives: &str, is_json: bool) -> Result<(), String> {
         false => install!(builder.fmt_fields(EscapedFields).with_ansi(std::io::stderr().is_terminal())),
     };
     let levels = Mutex::new(Levels::new(directives));
-    // Logging is started once; a second subscriber would have been refused above.
+    // Cannot fail: a second call would already have failed to install its subscriber.
     let _ = LOGGING.set(Logging { levels, repeats, reload });
     Ok(())
 }
@@ -112,7 +116,7 @@ impl Suppression {
     }
 }
 
-/// All loggers that have a level of their own, `root` among them, with Kafka's names of the levels.
+/// Returns `root` and every logger with an explicit level, using Kafka's level names.
 pub fn levels() -> BTreeMap<String, &'static str> {
     LOGGING.get().map(|logging| lock(&logging.levels).all()).unwrap_or_default()
 }
@@ -120,9 +124,8 @@ pub fn levels() -> BTreeMap<String, &'static str> {
 /// A change of one logger's level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LevelChange {
-    /// The logger.
     pub logger: String,
-    /// Kafka's name of the level; none: as it was at the start.
+    /// Kafka's name of the level; `None` restores the configured level.
     pub level: Option<String>,
 }
 
@@ -132,26 +135,23 @@ pub enum LevelError {
     /// No logger can have this name.
     #[error("Logger {0} does not exist!")]
     UnknownLogger(String),
-    /// No level has this name.
     #[error(
         "Cannot set the log level of {logger} to {level} as it is not a supported log level. Valid log levels are {}",
         LEVELS.map(|(name, _)| name).join(", ")
     )]
     UnknownLevel {
-        /// The logger.
         logger: String,
-        /// What its level was to be.
         level: String,
     },
-    /// Something must hold for loggers without a level.
+    /// Loggers without an explicit level need the root level.
     #[error("Removing the log level of the root logger is not allowed")]
     RootRemoved,
-    /// The logging of this process cannot be changed.
+    /// The new filter could not be installed.
     #[error("cannot change the log levels: {0}")]
     Fixed(String),
 }
 
-/// Changes levels, all or none; or only checks.
+/// Applies level changes atomically, or only validates them.
 pub fn change(changes: &[LevelChange], validate_only: bool) -> Result<(), LevelError> {
     let mut changed = BTreeMap::new();
     for change in changes {
@@ -193,7 +193,7 @@ fn lock(levels: &Mutex<Levels>) -> std::sync::MutexGuard<'_, Levels> {
     levels.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The filter of the settings, and what has been changed since.
+/// The configured filter and its run-time overrides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Levels {
     settings: String,
@@ -214,7 +214,7 @@ impl Levels {
         }
     }
 
-    /// Later directives beat earlier ones for the same target.
+    /// Later directives override earlier ones for the same target.
     fn filter(&self) -> String {
         let mut filter = self.settings.clone();
         for (logger, level) in &self.changed {

@@ -1,6 +1,6 @@
 //! Validates the JWTs of OAUTHBEARER against a key set. Unsigned tokens are never accepted.
 //!
-//! Source: Kafka's `BrokerJwtValidator`. Unlike there, `iat` is optional and `scope` is not read.
+//! Follows Kafka's `BrokerJwtValidator`, except that `iat` is optional and `scope` is ignored.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use serde_json::Value;
 use crate::json::parse_object;
 use crate::jwk::KeySet;
 
-/// The most signatures around one set of claims (nested JWTs, RFC 7519 section 7.2).
+/// The maximum depth of nested JWTs (RFC 7519 section 7.2).
 const NESTING_MAX: usize = 4;
 
-/// What a token's claims must satisfy: the `sasl.oauthbearer.*` settings.
+/// The requirements on a token's claims, from the `sasl.oauthbearer.*` settings.
 #[derive(Debug, Clone)]
 pub struct ClaimRules {
     /// The required `iss` claim, if any.
@@ -45,7 +45,6 @@ impl fmt::Debug for TokenKeys {
 /// The subject and expiry of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
-    /// The user.
     pub user: String,
     /// The expiry, in seconds since the epoch.
     pub ends_s: i64,
@@ -57,10 +56,10 @@ pub enum BearerError {
     /// The key set may be out of date.
     #[error("no signing key in the key set matches the token's kid and alg")]
     UnknownKey,
-    /// The key that it names did not sign it.
+    /// The signature does not match the key that the token names.
     #[error("the token's signature is invalid")]
     InvalidSignature,
-    /// It is no signed JWT.
+    /// The token is not a signed JWT.
     #[error("malformed token: {0}")]
     Malformed(&'static str),
     /// A claim is absent or has the wrong type.
@@ -81,7 +80,6 @@ struct Header {
 }
 
 impl TokenKeys {
-    /// Combines the claim rules with a key set.
     pub fn new(rules: ClaimRules, keys: KeySet) -> TokenKeys {
         let ClaimRules { issuer, audience, user_claim, skew_s } = rules;
         TokenKeys { keys, issuer, audience, user_claim, skew_s }
@@ -90,7 +88,7 @@ impl TokenKeys {
     /// Validates a token at a time in seconds since the epoch.
     ///
     /// # Errors
-    /// Why it is rejected.
+    /// The token is malformed, or its signature or claims are invalid.
     pub fn check(&self, token: &str, now_s: i64) -> Result<Bearer, BearerError> {
         let claims = self.verified_claims(token, NESTING_MAX)?;
         let missing = |name: &str| BearerError::MissingClaim(name.to_owned());
@@ -127,7 +125,7 @@ impl TokenKeys {
         Ok(Bearer { user: user.to_owned(), ends_s })
     }
 
-    /// Returns the expiry.
+    /// Validates `exp`, `iat` and `nbf`, and returns the expiry.
     fn check_times(&self, claims: &Value, now_s: i64) -> Result<i64, BearerError> {
         let ends_s = time_s(claims, "exp")?.ok_or_else(|| BearerError::MissingClaim("exp".to_owned()))?;
         let (issued_s, starts_s) = (time_s(claims, "iat")?, time_s(claims, "nbf")?);

@@ -1,4 +1,5 @@
-//! Parses the JSON of a token. Names must be unique at every level, because parsers differ in which duplicate they use (RFC 7519, section 4).
+//! Parses the JSON of a token. Names must be unique at every level, because parsers differ in which duplicate
+//! they use (RFC 7519, section 4).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +7,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-/// None unless `text` is a JSON object without duplicate names.
+/// Returns `None` unless `text` is a JSON object without duplicate names.
 pub(crate) fn parse_object(text: &[u8]) -> Option<Value> {
     serde_json::from_slice::<UniqueNames>(text).ok()?;
     serde_json::from_slice(text).ok().filter(Value::is_object)

@@ -1,7 +1,7 @@
 //! JSON Web Key Sets (RFC 7517) and signature verification with their keys (RFC 7518, 8037).
 //!
-//! Keys are parsed and selected as by Kafka's validator: a key that is malformed, of an unknown type or not meant for
-//! signatures is skipped, and the rest of the set stays usable.
+//! Keys are parsed and selected as by Kafka's validator: a key that is malformed, of an unknown type or not
+//! meant for signatures is skipped, and the rest of the set stays usable.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
@@ -45,8 +45,7 @@ pub enum SymmetricKeys {
 }
 
 impl KeySet {
-    /// # Errors
-    /// The text is no JSON object with a `keys` array.
+    /// Fails unless `text` is a JSON object with a `keys` array.
     pub fn parse(text: &[u8], symmetric: SymmetricKeys) -> Result<KeySet, String> {
         #[derive(Deserialize)]
         struct Document {
@@ -66,7 +65,8 @@ impl KeySet {
         self.keys.len()
     }
 
-    /// The keys that may have signed a token with this `alg` and `kid`. A key's own `alg` only decides between several.
+    /// The keys that may have signed a token with this `alg` and `kid`. A key's own `alg` is only checked if
+    /// several keys match.
     pub fn candidates(&self, algorithm: &str, id: Option<&str>) -> Vec<&Key> {
         let fits = |key: &&Key| (id.is_none() || key.id.as_deref() == id) && key.supports(algorithm);
         let mut found: Vec<&Key> = self.keys.iter().filter(fits).collect();
@@ -149,8 +149,8 @@ impl Key {
     }
 }
 
-/// Whether the point that starts an Ed448 key or signature is encoded as RFC 8032, 5.2.3 requires: y is below the field's prime, and the last byte
-/// holds only the sign of x. The library checks neither.
+/// Whether the point that starts an Ed448 key or signature is encoded as RFC 8032, 5.2.3 requires: y is below
+/// the field's prime, and the last byte holds only the sign of x. The library checks neither.
 fn is_canonical_ed448_point(encoded: &[u8]) -> bool {
     // 2^448 - 2^224 - 1, big-endian.
     let mut prime = [0xff; 56];

@@ -1,4 +1,4 @@
-//! What an administrator does to a running broker: configs, partitions, records, log folders, and the rest that one node has.
+//! Tests of admin requests: configs, partitions, record deletion, log directories, elections and features.
 
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
@@ -37,7 +37,7 @@ const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Error code and text.
+/// An error code and its message.
 type Outcome = (i16, String);
 
 fn ok() -> Outcome {
@@ -55,7 +55,7 @@ fn create(client: &mut Client, name: &'static str, partitions: i32) {
     client.call(&request, 7, |response| assert_eq!(response.topics[0].error_code, 0, "{response:?}"));
 }
 
-/// One resource's configs: (name, operation, value).
+/// Sends IncrementalAlterConfigs for one resource. Each change is (name, operation, value).
 fn alter(client: &mut Client, kind: i8, name: &str, changes: &[(&str, i8, Option<&str>)]) -> Outcome {
     let configs = changes.iter().map(|(name, op, value)| AlterableConfig {
         name: (*name).into(),
@@ -95,7 +95,8 @@ fn config(client: &mut Client, kind: i8, name: &str, config: &str) -> Option<(St
     })
 }
 
-/// One batch of `count` records into partition 0, of a producer if one is given; the error code.
+/// Produces one batch of `count` records to partition 0 and returns the error code. `producer` is (id, epoch,
+/// base sequence).
 fn produce(client: &mut Client, topic: &str, count: usize, producer: Option<(i64, i16, i32)>) -> i16 {
     let mut options = BatchOptions::default();
     if let Some((producer_id, producer_epoch, base_sequence)) = producer {
@@ -177,8 +178,8 @@ fn the_number_of_connections_can_be_limited_while_clients_are_connected() {
         let frame = protocol::frame::encode_request(1, None, &MetadataRequest::default(), 9);
         client.call_raw(&frame.expect("encodable").concat())
     };
-    // The kernel takes the connection before the broker closes it.
-    let mut refused = TcpStream::connect(broker.kafka).expect("the kernel takes it");
+    // The kernel accepts the connection before the broker closes it.
+    let mut refused = TcpStream::connect(broker.kafka).expect("the kernel accepts the connection");
     refused.set_read_timeout(Some(DEADLINE)).expect("a valid time-out");
     match refused.read(&mut [0]) {
         Ok(bytes) => assert_eq!(bytes, 0),
@@ -202,7 +203,7 @@ fn compaction_takes_new_settings_while_it_waits() {
     let broker = RunningBroker::start_in(dir, &flags);
     let mut client = Client::new(&broker);
     let runs = || broker.metric("broker_cleaner_runs_total");
-    assert_eq!(runs(), 0.0, "the pause before the first look is an hour");
+    assert_eq!(runs(), 0.0, "the backoff before the first check is an hour");
     assert_eq!(set(&mut client, BROKER, "", "log.cleaner.threads", "3"), ok());
     assert_eq!(set(&mut client, BROKER, "", "log.cleaner.io.max.bytes.per.second", "1e9"), ok());
     assert_eq!(set(&mut client, BROKER, "", "log.cleaner.backoff.ms", "10"), ok());
@@ -414,7 +415,7 @@ fn a_topic_grows_and_its_new_partitions_take_records_at_once() {
     });
     let request = ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
     for _ in 0..4 {
-        // Connections go to any shard.
+        // Each connection may land on a different shard.
         Client::new(&broker).call(&request, 9, |response| {
             assert!(response.responses[0].partition_responses.iter().all(|row| row.error_code == 0));
         });
@@ -439,7 +440,8 @@ fn a_topic_grows_and_its_new_partitions_take_records_at_once() {
     assert_eq!(partition_count(&mut Client::new(&broker), "t"), 5);
 }
 
-/// (partition, offset) of one topic; the new log start and error of each.
+/// Deletes records up to each (partition, offset). Returns the new log start offset and the error code of
+/// each.
 fn delete_records(client: &mut Client, topic: &'static str, wanted: &[(i32, i64)]) -> Vec<(i64, i16)> {
     let partitions = wanted.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
         partition_index: *partition_index,
@@ -492,7 +494,7 @@ fn log_folders_have_the_sizes_of_all_shards_and_of_the_file_system() {
     let ask = |client: &mut Client, topics: Option<Vec<DescribableLogDirTopic<'static>>>| {
         let request = DescribeLogDirsRequest { topics, ..Default::default() };
         client.call(&request, 4, |response| {
-            let [dir] = &response.results[..] else { panic!("one folder") };
+            let [dir] = &response.results[..] else { panic!("one directory") };
             assert_eq!((response.error_code, dir.error_code), (0, 0));
             assert!(
                 dir.log_dir.starts_with('/') && dir.total_bytes > dir.usable_bytes && dir.usable_bytes > 0

@@ -1,4 +1,4 @@
-//! `auto_replica_rebalance_enable`: the controller moves replicas by itself.
+//! Tests of automatic replica rebalancing by the controller (`auto_replica_rebalance_enable`).
 
 use crate::harness::brokerctl::{brokerctl, json, numbers, replicas};
 use crate::harness::cluster::RunningCluster;

@@ -18,7 +18,6 @@ pub(crate) struct Configs {
 }
 
 impl FakeBroker {
-    /// Sets a config of a topic.
     pub fn set_config(&self, topic: &str, name: &str, value: &str) {
         let mut state = self.state();
         state.configs.values.entry(topic.to_owned()).or_default().insert(name.to_owned(), value.to_owned());

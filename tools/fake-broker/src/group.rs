@@ -1,4 +1,5 @@
-//! A coordinator of classic groups that have exactly one member. It counts offset commits, and does not store them.
+//! A coordinator of classic groups that have exactly one member. It counts offset commits, and does not store
+//! them.
 
 use protocol::ApiKey;
 use protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};

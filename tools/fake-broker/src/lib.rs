@@ -85,7 +85,7 @@ struct State {
 /// A running fake broker. Its threads run until the process exits.
 #[derive(Clone)]
 pub struct FakeBroker {
-    /// Its `host:port`.
+    /// The listener's `host:port`.
     pub address: String,
     state: Arc<Mutex<State>>,
 }
@@ -106,7 +106,6 @@ impl FakeBroker {
         broker
     }
 
-    /// Adds a topic.
     pub fn with_topic(self, name: &str, partitions: usize) -> FakeBroker {
         self.state().topics.insert(name.to_owned(), vec![Log::default(); partitions]);
         self
@@ -144,7 +143,6 @@ impl FakeBroker {
         self.state().denied.insert(topic.to_owned());
     }
 
-    /// Adds a partition to a topic.
     pub fn add_partition(&self, topic: &str, log: Log) {
         self.state().topics.entry(topic.to_owned()).or_default().push(log);
     }

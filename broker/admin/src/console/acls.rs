@@ -76,7 +76,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
     Ok(Response::json(&AclList { is_enforced, page: window.page(acls).map(Acl::from) }))
 }
 
-/// `POST /v1/acls`: an ACL as it is listed
+/// `POST /v1/acls`: the body is an ACL in the format of the list
 pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
     request.note_object(&acl);
@@ -84,7 +84,7 @@ pub async fn create(operator: Operator<'_>, request: &mut Request) -> Result<Res
     Ok(Response { status: 201, ..Response::json(&acl) })
 }
 
-/// `POST /v1/acls/delete`: an ACL as it is listed
+/// `POST /v1/acls/delete`: the body is an ACL in the format of the list
 pub async fn delete(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let acl: Acl = request.json().await?;
     request.note_object(&acl);

@@ -40,7 +40,8 @@ pub async fn list_subscriptions(operator: Operator<'_>) -> Result<Response, Resp
     Ok(Response::json(&listed))
 }
 
-/// `POST /v1/client-metrics/subscriptions`: an entry as it is listed, which replaces any of its name
+/// `POST /v1/client-metrics/subscriptions`: creates or replaces a subscription; the body has the format of a
+/// list entry
 pub async fn set_subscription(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let subscription: Subscription = request.json().await?;
     request.note_object(&subscription.name);
@@ -102,7 +103,8 @@ pub async fn describe_instance(operator: Operator<'_>, id: &str) -> Result<Respo
     }
 }
 
-/// The latest report on the instance `id`, or on each instance if that is empty; and the brokers that did not respond.
+/// The latest report on the instance `id`, or on each instance if that is empty; and the brokers that did not
+/// respond.
 async fn gather(operator: Operator<'_>, id: &str) -> Result<(Vec<InstanceReport>, Vec<i32>), Response> {
     let brokers = operator.view().await?.active();
     let reports = join_all(brokers.iter().map(|broker| report_of(operator, *broker, id.to_owned()))).await;

@@ -1,4 +1,4 @@
-//! `/v1/cluster`: what an operator sees first.
+//! The cluster overview, the brokers' disks, and the history of throughput and latency.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 use broker_http::kafka::View;
 
-/// A broker that does not answer for so long is left out.
+/// A broker that does not respond within this time is omitted from the history.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// How long the overview waits for other nodes.
@@ -27,7 +27,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /v1/cluster`
 pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
-    // Health covers the topics that the caller cannot see too.
+    // Health also covers topics that the caller cannot see.
     let (caller, operator) = (operator.caller, Operator::node(operator.admin));
     let view = operator.view().await?;
     let info = &operator.admin.broker;
@@ -79,7 +79,7 @@ pub async fn overview(operator: Operator<'_>) -> Result<Response, Response> {
     })))
 }
 
-/// Adds to the metadata what only the active controller and the other brokers know.
+/// Combines the metadata with the health information from the active controller and the other brokers.
 async fn observe(operator: Operator<'_>, view: &View) -> Observation {
     let topics = view.topics.iter().map(|topic| &**topic);
     let mut observation = Observation::of_metadata(view.brokers.iter(), topics, &view.defaults, view.format);
@@ -139,7 +139,7 @@ pub async fn disks(operator: Operator<'_>, id: &str) -> Result<Response, Respons
     Ok(Response::json(&disks.collect::<Vec<_>>()))
 }
 
-/// `GET /v1/history`: the last minutes of all brokers together, or of `broker`
+/// `GET /v1/history`: recent samples, aggregated over all brokers or only from `broker`
 pub async fn history(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let brokers = match request.query.number("broker")? {
         Some(broker) => vec![BrokerId(broker)],

@@ -22,7 +22,8 @@ pub async fn describe_broker(operator: Operator<'_>, id: &str) -> Result<Respons
     describe(operator, &ConfigResource { kind: ResourceKind::Broker, name: id.to_owned() }).await
 }
 
-/// `POST /v1/topics/TOPIC/configs`: `{"retention.ms": "1000", "cleanup.policy": null}`, where null removes the override
+/// `POST /v1/topics/TOPIC/configs`: `{"retention.ms": "1000", "cleanup.policy": null}`, where null removes
+/// the override
 pub async fn alter_topic(
     operator: Operator<'_>,
     request: &mut Request,

@@ -43,7 +43,6 @@ pub struct Page<T> {
     pub total: usize,
     /// The index of the first item.
     pub from: usize,
-    /// The items on this page.
     pub items: Vec<T>,
     silent_brokers: Vec<i32>,
 }
@@ -54,7 +53,6 @@ impl<T> Page<T> {
         Page { silent_brokers: brokers.into_iter().collect(), ..self }
     }
 
-    /// Converts each item.
     pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
         let Page { total, from, items, silent_brokers } = self;
         Page { total, from, items: items.into_iter().map(convert).collect(), silent_brokers }

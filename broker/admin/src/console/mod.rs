@@ -1,6 +1,8 @@
-//! The console's JSON API under `/v1/`, documented in `docs/http-api.md`. Handlers validate input, call the Kafka client and format its results.
+//! The console's JSON API under `/v1/`, documented in `docs/http-api.md`. Handlers validate input, call the
+//! Kafka client and format its results.
 //!
-//! `list` does pagination, `permissions` authorizes requests, and each other module has the handlers of one resource.
+//! `list` does pagination, `permissions` authorizes requests, and each other module has the handlers of one
+//! resource.
 
 mod acls;
 mod client_metrics;
@@ -29,7 +31,7 @@ use broker_http::{guard, registry};
 
 type Handler<'a> = LocalBoxFuture<'a, Result<Response, Response>>;
 
-/// Answers a request for something below `/v1/`.
+/// Handles a request under `/v1/`.
 pub async fn answer(admin: &Admin, request: &mut Request) -> Reply {
     let path = request.path.clone();
     let path: Vec<&str> = path.iter().skip(1).map(String::as_str).collect();
@@ -69,8 +71,9 @@ async fn handle(operator: Operator<'_>, request: &mut Request, path: &[&str]) ->
     }
 }
 
-/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a request without a token, it catches up with the
-/// active controller and checks again. The state of the nodes is exempt, because operators need it while there is no quorum.
+/// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a
+/// request without a token, it catches up with the active controller and checks again. The state of the nodes
+/// is exempt, because operators need it while there is no quorum.
 async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
     let broker = &operator.admin.broker;
     let is_status = request.method == Method::GET
@@ -87,7 +90,8 @@ async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(),
     guard::admit_to_console(operator.admin, request).await.map(drop)
 }
 
-/// Each handler is boxed, so that it is compiled as a function of its own, and a request allocates only the state of its handler.
+/// Each handler is boxed, so that it is compiled as a function of its own, and a request allocates only the
+/// state of its handler.
 fn route<'a>(operator: Operator<'a>, request: &'a mut Request, path: &'a [&'a str]) -> Handler<'a> {
     let done = |outcome| future::ready(outcome).boxed_local();
     let method = request.method.as_str().to_owned();

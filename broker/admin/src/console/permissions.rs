@@ -1,4 +1,4 @@
-//! The checks that precede a handler.
+//! Authorization checks that run before a handler.
 
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
@@ -6,7 +6,8 @@ use coord::security::{Operation, ResourceType};
 use broker_http::access::Caller;
 use broker_http::http::{Request, Response};
 
-/// Checks the routes whose data does not come from Kafka requests, which check for themselves, and those with a body.
+/// Authorizes routes that have a body, and routes that are not backed by Kafka requests. Kafka handlers do
+/// their own authorization.
 pub fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
     match (request.method.as_str(), path) {
         (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
@@ -19,7 +20,7 @@ pub fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Re
     }
 }
 
-/// Makes the Kafka request's check before the body costs memory.
+/// Performs the Kafka request's authorization early, before the body is buffered.
 fn check_before_body(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
     use {Operation as Op, ResourceType as Type};
     let (operation, resource_type, name) = match path {
@@ -37,7 +38,7 @@ fn check_before_body(caller: &Caller, request: &Request, path: &[&str]) -> Resul
     broker_http::kafka::require(caller, operation, resource_type, name)
 }
 
-/// The topic's name is in the body.
+/// Whether the caller may create any topic. The name is in the body, which has not been read yet.
 fn may_create_topics(caller: &Caller) -> bool {
     let authority = caller.policy.as_ref().map(|policy| policy.authority(&caller.session));
     authority.is_none_or(|authority| authority.allows_any(Operation::Create, ResourceType::Topic))

@@ -33,7 +33,7 @@ pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response,
     })))
 }
 
-/// `POST /v1/quotas`: an entry as it is listed; quotas that it omits are unchanged
+/// `POST /v1/quotas`: the body has the format of a list entry; omitted quotas are unchanged
 pub async fn alter(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let change: EntityQuotas = request.json().await?;
     request.note_object(&change);

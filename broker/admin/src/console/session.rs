@@ -1,4 +1,4 @@
-//! Logging in and out.
+//! Console sessions: login, logout and the caller's permissions.
 
 use broker_config::console::Console;
 use coord::security::Operation;
@@ -9,7 +9,7 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 use broker_http::state::Admin;
 
-/// `GET /v1/login`, which needs no credentials: what the login dialog offers
+/// `GET /v1/login`: the available login methods; needs no credentials
 pub async fn methods(admin: &Admin, request: &Request) -> Response {
     let policy = admin.logins.policy().await;
     let is_private = Logins::is_private(&policy, request);
@@ -50,7 +50,7 @@ pub fn close(operator: Operator<'_>, request: &Request) -> Response {
     Response::json(&json!({}))
 }
 
-/// `GET /v1/permissions`: what the caller may do with `topic`, `subject` or `group`
+/// `GET /v1/permissions`: the operations that the caller may perform on `topic`, `subject` or `group`
 pub fn permissions(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     use coord::security::ResourceType::{Group, Topic};
     let (kind, name) = match (request.query.given("group"), request.query.given("subject")) {

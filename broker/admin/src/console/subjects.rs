@@ -1,4 +1,5 @@
-//! The list of the schemas page. Everything else about schemas is the registry's own API, under `/v1/registry/`.
+//! The subject list of the schemas page. All other schema routes are the registry's own API, under
+//! `/v1/registry/`.
 
 use schemas::registry::Compatibility;
 use serde_json::json;

@@ -14,7 +14,8 @@ use broker_http::http::{Request, Response};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
 
-/// `GET /v1/topics`: `search`, `internal`, `problems` (only unhealthy topics), `sort` (`name` or `partitions`), `from`, `limit`
+/// `GET /v1/topics`: `search`, `internal`, `problems` (only unhealthy topics), `sort` (`name` or
+/// `partitions`), `from`, `limit`
 pub async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
     let window = Window::of(query)?;

@@ -1,4 +1,4 @@
-//! The tree of ZooKeeper's clients.
+//! The console's routes for viewing and editing znodes.
 
 use std::net::SocketAddr;
 
@@ -13,10 +13,11 @@ use super::list::{Window, matches};
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
 
-/// Data beyond this are cut: nobody reads them here.
+/// The length at which znode data is truncated for display.
 const DATA_SHOWN_BYTES: usize = 64 << 10;
 
-/// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's login.
+/// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's
+/// login.
 async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
     let admin = operator.admin;
     if admin.broker.admin_token.is_none()
@@ -31,7 +32,8 @@ async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
     Ok(())
 }
 
-/// Makes the requests; an answer or an error for each.
+/// Executes the requests and returns a reply body or an error code for each. Returns `None` if the shard has
+/// not started, or if the tree does not exist and `create_tree` is false.
 async fn each(
     operator: Operator<'_>,
     requests: &[ZnodeRequest<'_>],
@@ -44,7 +46,6 @@ async fn each(
     let asked = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
         let shard = shard.clone();
         async move {
-            // Before that there is nothing to answer with.
             let is_there =
                 shard.net.get().is_some() && (creates || shard.znodes.coordinators.topic().is_some());
             if is_there { Some(ask(&shard, peer, written, creates).await) } else { None }
@@ -73,7 +74,7 @@ fn refusal(path: &str, code: ErrorCode) -> Response {
     }
 }
 
-/// `GET /v1/znodes`: `path`, and of its children `search`, `from`, `limit`
+/// `GET /v1/znodes`: the znode at `path`; `search`, `from` and `limit` select its children
 pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.get("path").unwrap_or("/");
     let window = Window::of(&request.query)?;
@@ -112,13 +113,13 @@ pub async fn show(operator: Operator<'_>, request: &Request) -> Result<Response,
     })))
 }
 
-/// Text, or hexadecimal digits of what is none; both may be cut.
+/// Renders data as text if it is UTF-8, and otherwise as hexadecimal. Either may be truncated.
 fn text(data: &[u8]) -> Value {
     let is_cut = data.len() > DATA_SHOWN_BYTES;
     let shown = &data[..data.len().min(DATA_SHOWN_BYTES)];
     match std::str::from_utf8(shown) {
         Ok(text) => json!({ "text": text, "is_cut": is_cut }),
-        // The cut may have gone through a character.
+        // Truncation may have split a character.
         Err(error) if is_cut && error.valid_up_to() + 4 > shown.len() => {
             json!({ "text": String::from_utf8_lossy(&shown[..error.valid_up_to()]), "is_cut": true })
         }
@@ -148,7 +149,7 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
         let answers = each(operator, &[ZnodeRequest::Op(op)], true).await?.unwrap_or_default();
         match answers.first() {
             Some(Ok(_)) => return Ok(Response::json(&json!({ "path": path }))),
-            // Then it is created; if that fails, the node above is missing.
+            // Falls through to the create, for which NO_NODE means that the parent is missing.
             Some(Err(ErrorCode::NO_NODE)) => {}
             Some(Err(code)) => return Err(refusal(path, *code)),
             None => return Err(Response::error(503, "no broker is available to serve znodes")),
@@ -157,7 +158,7 @@ pub async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Respon
     Err(Response::error(404, format!("the parent of znode {path} does not exist")))
 }
 
-/// `DELETE /v1/znodes`: `path`; a node without children
+/// `DELETE /v1/znodes`: deletes the znode at `path`, which must have no children
 pub async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.needed("path")?;
     let removal = ZnodeRequest::Op(Op::Delete { path, version: -1 });

@@ -1,4 +1,4 @@
-//! Ranges of settings, and contradictions between them.
+//! Validation of the ranges of settings and of conflicts between them.
 
 use coord::security::mapping::SubjectMapping;
 use coord::znode::path;
@@ -8,12 +8,13 @@ use super::{Config, SETTINGS};
 use crate::values::HostPort;
 
 impl Config {
-    /// Checks that need more than one setting; the error names the key, the value and what is allowed.
+    /// Validates the whole configuration and returns the first error, which names the key, the value and the
+    /// allowed values.
     pub fn check(&self) -> Result<(), String> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// All that [`Config::check`] can report.
+    /// Returns all validation errors, of which [`Config::check`] reports only the first.
     pub fn problems(&self) -> Vec<String> {
         let positive = [
             ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms > 0),
@@ -97,14 +98,14 @@ impl Config {
         Err(problem.to_owned())
     }
 
-    /// The error names the first setting whose figure is not positive.
+    /// Fails with the name of the first setting whose value is not positive.
     fn check_positive(&self, figures: &[(&str, i64)]) -> Result<(), String> {
         let Some((name, _)) = figures.iter().find(|(_, figure)| *figure <= 0) else { return Ok(()) };
         let setting = SETTINGS.iter().find(|setting| setting.name == *name).expect("the name of a setting");
         Err(format!("{name} = {} is too small", (setting.get)(self)))
     }
 
-    /// Kafka's `TransactionLogConfig` and `TransactionStateManagerConfig` check the same.
+    /// Mirrors the checks of Kafka's `TransactionLogConfig` and `TransactionStateManagerConfig`.
     fn check_transactions(&self) -> Result<(), String> {
         self.check_positive(&[
             ("transaction_max_timeout_ms", self.transaction_max_timeout_ms.into()),
@@ -126,7 +127,7 @@ impl Config {
         ])
     }
 
-    /// How many replicas the topic of offsets gets where there are so many brokers.
+    /// The replication factor of `__consumer_offsets` in a cluster with this number of brokers.
     pub fn offsets_replicas(&self, brokers: usize) -> i16 {
         match self.offsets_topic_replication_factor {
             -1 => brokers.clamp(1, 3) as i16,
@@ -134,7 +135,7 @@ impl Config {
         }
     }
 
-    /// Kafka's `GroupCoordinatorConfig` checks the same.
+    /// Mirrors the checks of Kafka's `GroupCoordinatorConfig`.
     fn check_groups(&self) -> Result<(), String> {
         self.check_bounded_group_configs()?;
         self.check_positive(&[
@@ -154,7 +155,7 @@ impl Config {
             ("group_consumer_max_size", self.group_consumer_max_size.into()),
             (
                 "group_consumer_regex_refresh_interval_ms",
-                // Kafka's least value is 10 s.
+                // Kafka's minimum is 10 s.
                 i64::from(self.group_consumer_regex_refresh_interval_ms) - 9_999,
             ),
             ("offsets_retention_minutes", self.offsets_retention_minutes.into()),
@@ -249,7 +250,7 @@ impl Config {
             ));
         }
         if self.controller_quorum_voters.is_empty() {
-            // The rest is checked once the controllers have told their ids.
+            // The remaining checks run once the controllers' ids have been discovered.
             return self
                 .cluster_listen
                 .as_ref()

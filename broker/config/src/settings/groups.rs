@@ -18,7 +18,8 @@ impl Config {
         let number = |name: String| (find(&normalised(&name))?.text)(self)?.parse().ok();
         BOUNDED.map(|Bounded { name, default, min, max }| {
             let default = number(format!("group.{name}")).unwrap_or(default);
-            // An unchanged limit makes room for the default: 0.2.0 accepted any, and Kafka 4.1 had wider ranges.
+            // A limit at its built-in value widens to include the default: release 0.2.0 accepted any
+            // default, and Kafka 4.1 had wider ranges.
             let changed = |end, usual| number(limit_setting(name, end)).filter(|limit| *limit != usual);
             Bounded {
                 name,

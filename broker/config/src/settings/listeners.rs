@@ -1,7 +1,7 @@
-//! Listeners: where clients connect, what is spoken there, and which address each client is told.
+//! Client listeners: their bind addresses, security protocols and advertised addresses.
 //!
-//! `listen` and `advertise` are the short form of one PLAINTEXT listener. `listeners`, `advertised.listeners` and `listener.security.protocol.map` are Kafka's:
-//! several listeners, each with a name.
+//! `listen` and `advertise` are shorthand for a single PLAINTEXT listener. Kafka's `listeners`,
+//! `advertised.listeners` and `listener.security.protocol.map` configure several named listeners.
 
 use std::fmt;
 
@@ -12,16 +12,16 @@ use super::names::{canonical, find};
 use super::secrets::{shown_if_invalid, shown_if_unknown};
 use crate::values::{HostPort, Value};
 
-/// What is spoken at a listener.
+/// The security protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecurityProtocol {
     /// Neither encryption nor authentication.
     Plaintext,
-    /// TLS; clients may prove who they are by a certificate.
+    /// TLS, with optional client certificate authentication.
     Ssl,
-    /// Authentication by SASL, in the clear.
+    /// SASL without encryption.
     SaslPlaintext,
-    /// SASL within TLS.
+    /// SASL over TLS.
     SaslSsl,
 }
 
@@ -33,7 +33,7 @@ impl SecurityProtocol {
         SecurityProtocol::SaslSsl,
     ];
 
-    /// Kafka's name.
+    /// The name in Kafka's configuration.
     pub fn name(self) -> &'static str {
         match self {
             SecurityProtocol::Plaintext => "PLAINTEXT",
@@ -43,7 +43,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Kafka's number.
+    /// The id in Kafka's wire protocol.
     pub fn number(self) -> i16 {
         match self {
             SecurityProtocol::Plaintext => 0,
@@ -53,12 +53,10 @@ impl SecurityProtocol {
         }
     }
 
-    /// Whether everything is encrypted.
     pub fn has_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
-    /// Whether clients say who they are by SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
     }
@@ -81,7 +79,7 @@ impl Value for SecurityProtocol {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// Settings that a listener may have for itself.
+/// The settings that can be overridden per listener.
 const OF_LISTENERS: [&str; 20] = [
     "ssl_keystore_location",
     "ssl_key_location",
@@ -110,7 +108,8 @@ pub(crate) fn listener_key(listener: &str, setting: &str) -> String {
     format!("{}_{setting}", canonical(listener))
 }
 
-/// The listener and the setting of such a key. It is split at the setting, because the name of one listener may begin with that of another.
+/// Splits such a key into listener and setting. Matches on the setting, because one listener's name may be a
+/// prefix of another's.
 pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
     OF_LISTENERS
         .into_iter()
@@ -119,22 +118,21 @@ pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
 
 /// The name of the listener that `listen` sets up.
 pub const MAIN_LISTENER: &str = "PLAINTEXT";
-/// The name under which a registration has the address of the internal listener.
+/// The name of the internal listener in a broker registration.
 pub const CLUSTER_LISTENER: &str = "CLUSTER";
 
 /// The name in the per-listener settings of `zookeeper_listen`.
 pub const ZOOKEEPER_LISTENER: &str = "ZOOKEEPER";
 
-/// One listener, as the settings say it.
+/// A configured listener, before it is bound.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The name, in upper case.
     pub name: String,
-    /// What is spoken there.
     pub protocol: SecurityProtocol,
-    /// Where it listens.
+    /// The bind address.
     pub listen: HostPort,
-    /// What clients are told; none: where it listens.
+    /// The advertised address; `None` advertises the bind address.
     pub advertise: Option<HostPort>,
 }
 
@@ -178,7 +176,8 @@ impl Value for NamedAddresses {
     const KIND: ConfigType = ConfigType::List;
 }
 
-/// What is spoken at listeners, by their names: `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`. The names of the protocols stand for themselves.
+/// Maps listener names to security protocols: `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`. A listener named after
+/// a protocol needs no entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProtocolMap(Vec<(String, SecurityProtocol)>);
 
@@ -221,7 +220,7 @@ impl Value for ProtocolMap {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// The elements of a list. An array in TOML arrives as it is written there.
+/// Splits a comma-separated list, or the text of a TOML array.
 fn elements(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim();
     let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
@@ -233,7 +232,7 @@ fn write_list(f: &mut fmt::Formatter<'_>, parts: impl Iterator<Item = String>) -
 }
 
 impl Config {
-    /// The listeners that clients may use; the error says which settings contradict each other.
+    /// Returns the client listeners. The error names the conflicting settings.
     pub fn client_listeners(&self) -> Result<Vec<Listener>, String> {
         if self.listeners.0.is_empty() {
             if let Some((name, _)) =
@@ -284,10 +283,10 @@ impl Config {
         self.listeners.0.iter().enumerate().map(of_one).collect()
     }
 
-    /// The settings that hold for a listener: its own ones, else those of all.
+    /// Returns the configuration with the overrides of one listener applied.
     ///
     /// # Errors
-    /// A setting of the listener that it cannot have.
+    /// An override has an invalid value.
     pub fn for_listener(&self, name: &str) -> Result<Config, String> {
         let mut own = self.clone();
         if name == ZOOKEEPER_LISTENER {
@@ -304,7 +303,7 @@ impl Config {
         Ok(own)
     }
 
-    /// Each setting of a single listener has to belong to exactly one.
+    /// Checks that a per-listener setting belongs to exactly one listener.
     fn check_listener_key(key: &str, listeners: &[Listener]) -> Result<(), String> {
         let of_none =
             |key: &str| format!("listener_name_{key} refers to a listener that is not in listeners");
@@ -365,20 +364,19 @@ impl Config {
     }
 }
 
-/// A listener that clients use.
+/// A bound client listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientListener {
-    /// Its name, in capitals.
+    /// The name, in upper case.
     pub name: std::sync::Arc<str>,
-    /// What is spoken there.
     pub protocol: SecurityProtocol,
-    /// Where clients connect, with the actual port.
+    /// The bound address, with the actual port.
     pub address: std::net::SocketAddr,
-    /// The address that clients are told to use.
+    /// The address advertised to clients.
     pub advertised: HostPort,
 }
 
-/// The name of this machine.
+/// The host name of this machine, or `localhost` if it has none.
 pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_owned())
@@ -400,7 +398,7 @@ mod tests {
     fn refusal(settings: &[(&str, &str)]) -> String {
         let overrides: Vec<_> =
             settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        crate::load(None, std::iter::empty(), &overrides).expect_err("refused").to_string()
+        crate::load(None, std::iter::empty(), &overrides).expect_err("rejected").to_string()
     }
 
     #[test]

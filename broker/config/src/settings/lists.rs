@@ -71,7 +71,6 @@ impl fmt::Display for HostLimit {
 /// An entry of `create_topics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialTopic {
-    /// The topic's name.
     pub name: String,
     /// -1: the broker's default.
     pub partitions: i32,

@@ -2,7 +2,7 @@
 
 use super::{SETTINGS, Setting};
 
-/// Names that Kafka or the command line use for a setting of ours.
+/// Aliases from Kafka or the command line, with the settings that they stand for.
 const SYNONYMS: [(&str, &str); 6] = [
     ("log", "log_filter"),
     ("log_dir", "data_dir"),
@@ -12,12 +12,13 @@ const SYNONYMS: [(&str, &str); 6] = [
     ("queued_max_requests", "connection_in_flight_max"),
 ];
 
-/// [`normalised`], with single underscores: in variables, two and three stand for an underscore and a hyphen.
+/// Like [`normalize_name`], but collapses runs of underscores: in environment variables, two stand for an
+/// underscore and three for a hyphen.
 pub(crate) fn canonical(key: &str) -> String {
     normalised(key).split('_').filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_")
 }
 
-/// The setting of this normalised name.
+/// Looks up a setting by its normalized name or an alias.
 pub(crate) fn find(name: &str) -> Option<&'static Setting> {
     let name = SYNONYMS.iter().find(|(synonym, _)| *synonym == name).map_or(name, |(_, ours)| ours);
     SETTINGS.iter().find(|setting| setting.name == name)

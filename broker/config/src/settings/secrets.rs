@@ -1,4 +1,5 @@
-//! Types of settings that hold passwords. They are never shown, nor is a secret that was given in the wrong setting.
+//! Setting types that hold passwords, and redaction. Secrets are never displayed, even if they were given in
+//! the wrong setting.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,12 +12,13 @@ use protocol::{jaas, redact};
 use super::{Config, SETTINGS};
 use crate::values::Value;
 
-/// A value that the setting with this normalised name does not accept, for an error message.
+/// Redacts an invalid value for an error message. `name` is the normalized name of the setting.
 pub(crate) fn shown_if_invalid(name: &str, value: &str) -> String {
     if is_secret(name) { HIDDEN.to_owned() } else { redact::rejected(value) }
 }
 
-/// An unknown name, for a message. If it starts with the name of a secret, the rest may be a value that lacks its `=`.
+/// Redacts an unknown name for a message. If it starts with the name of a secret, the rest may be a value
+/// that lacks its `=`.
 pub(crate) fn shown_if_unknown(name: &str) -> String {
     let name = redact::rejected(name);
     let normalised = name.to_ascii_lowercase().replace(['.', '-'], "_");
@@ -25,11 +27,11 @@ pub(crate) fn shown_if_unknown(name: &str) -> String {
 }
 
 impl Config {
-    /// Fails if `--print-config` has hidden a part of a value.
+    /// Fails if a value still contains the redaction marker of `--print-config`.
     pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {
         let values = SETTINGS.iter().filter_map(|setting| Some((setting.name, (setting.text)(self)?)));
         let mut values = values.chain(self.of_listeners.iter().map(|(name, value)| (&**name, value.clone())));
-        // A wholly hidden value is a secret, which its type checks, or the name of a missing file.
+        // A fully redacted value is either a secret, which its type checks, or the name of a missing file.
         let is_hidden = |name: &str, value: &str| {
             value.contains(HIDDEN)
                 && (value != HIDDEN || name.ends_with("_url") || name.ends_with("_endpoint"))
@@ -42,7 +44,8 @@ impl Config {
         }
     }
 
-    /// Replaces what may be a secret in the settings that should name its file. No such file exists, so only messages change.
+    /// Redacts file settings whose value looks like the secret itself. No such file exists, so only error
+    /// messages change.
     pub fn hide_misplaced_secrets(&mut self) {
         let is_misplaced = |path: &Path| redact::path(path) == HIDDEN;
         for file in [
@@ -83,7 +86,6 @@ impl Config {
 pub struct Password(String);
 
 impl Password {
-    /// The secret.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -116,7 +118,8 @@ impl Value for Password {
 pub struct Users(pub BTreeMap<String, Password>);
 
 impl Users {
-    /// The text that reads as these users. As in Kafka, one with an empty password cannot authenticate.
+    /// Formats users as JAAS options. Omits those with an empty password, who cannot authenticate in Kafka
+    /// either.
     pub(crate) fn text_of<'u>(users: impl IntoIterator<Item = (&'u str, &'u str)>) -> String {
         let option =
             |(name, password)| format!("{}={};", jaas::quote(&format!("user_{name}")), jaas::quote(password));
@@ -129,7 +132,7 @@ impl Value for Users {
         const ALLOWED: &str = "JAAS options such as user_ann=\"password\"";
         let modules = jaas::parse_modules(Password::read(text)?.reveal())
             .map_err(|error| format!("{ALLOWED} ({error})"))?;
-        // As in Kafka, the first module that has a user decides.
+        // As in Kafka, the first module that defines a user wins.
         let users = modules.iter().rev().flat_map(jaas::LoginModule::users);
         let users: BTreeMap<_, _> =
             users.map(|(name, password)| (name.to_owned(), Password(password.to_owned()))).collect();

@@ -1,4 +1,4 @@
-//! The types of settings about security, and what follows from them.
+//! The types of the security settings, and the configuration derived from them.
 
 use std::collections::BTreeSet;
 
@@ -34,18 +34,18 @@ impl Value for Principals {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// Whether access control lists are in force.
+/// Whether ACLs are enforced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authorizer {
-    /// As soon as clients say who they are at any listener.
+    /// Enforced if clients authenticate on any listener.
     Auto,
-    /// Everybody may do everything.
+    /// All clients have full access.
     Off,
-    /// They are.
+    /// Always enforced.
     On,
 }
 
-/// Kafka's class, and what it was called in earlier versions.
+/// The current and former class names of Kafka's authorizer.
 const CLASSES: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
@@ -76,13 +76,13 @@ impl Value for Authorizer {
 }
 
 crate::values::word_value! {
-    /// Whether clients show certificates.
+    /// Whether clients present certificates.
     ClientAuth {
-        /// They are not asked.
+        /// No certificate is requested.
         None = "none",
-        /// Those that have one.
+        /// A certificate is optional.
         Requested = "requested",
-        /// All have to.
+        /// A certificate is mandatory.
         Required = "required",
     }
 }
@@ -90,11 +90,11 @@ crate::values::word_value! {
 crate::values::word_value! {
     /// Which links between the nodes of a cluster are encrypted.
     ClusterTls {
-        /// Those to other machines, as far as the node there can.
+        /// Links to other hosts, if the peer supports TLS.
         Auto = "auto",
-        /// None.
+        /// No link is encrypted.
         Off = "off",
-        /// All, and no other link is taken in.
+        /// All links. Unencrypted ones are rejected.
         Required = "required",
     }
 }
@@ -102,9 +102,9 @@ crate::values::word_value! {
 crate::values::word_value! {
     /// How nodes without `cluster_secret_file` authenticate each other.
     ClusterAuthentication {
-        /// They need the file.
+        /// The secret file is required.
         Secret = "secret",
-        /// They do not.
+        /// Nodes do not authenticate each other.
         None = "none",
     }
 }
@@ -119,7 +119,7 @@ impl Config {
             || listeners.any(|listener| listener.protocol != SecurityProtocol::Plaintext)
     }
 
-    /// What a listener with these settings accepts Kerberos tickets for.
+    /// The Kerberos service for which a listener with these settings accepts tickets.
     pub fn kerberos_service(&self) -> Option<kafka_kerberos::Service> {
         Some(kafka_kerberos::Service {
             keytab: self.sasl_kerberos_keytab.clone()?,
@@ -129,7 +129,7 @@ impl Config {
         })
     }
 
-    /// The authorizer's rules; none if everybody may do everything.
+    /// The authorizer's rules; `None` if these settings do not enable it.
     pub fn authorizer_rules(&self) -> Option<Rules> {
         let is_on = match self.authorizer_class_name {
             Authorizer::On => true,
@@ -142,7 +142,7 @@ impl Config {
         })
     }
 
-    /// Whether any listener has SASL or asks for client certificates.
+    /// Whether any listener uses SASL or requests client certificates.
     pub fn authenticates_clients(&self) -> bool {
         let authenticates = |listener| self.authentication_of(listener) != ClientAuth::None;
         self.client_listeners().is_ok_and(|all| all.into_iter().any(authenticates))
@@ -165,10 +165,10 @@ impl Config {
         }
     }
 
-    /// The index of the listener whose TLS settings and users the HTTP ports have.
+    /// The index of the listener whose TLS settings and users apply to the HTTP ports.
     ///
     /// # Errors
-    /// The settings of these ports do not fit the node.
+    /// The HTTP settings conflict with the node's roles or listeners.
     pub fn http_listener(&self) -> Result<usize, String> {
         if !self.process_roles.broker()
             && (self.schema_registry_listen.is_some() || self.http_proxy_listen.is_some())
@@ -206,7 +206,8 @@ impl Config {
         }
     }
 
-    /// Whether there are neither ACLs nor authentication, and the first listener is PLAINTEXT: an unauthenticated port bypasses nothing then.
+    /// Whether there are neither ACLs nor authentication and the first listener is PLAINTEXT, so that an
+    /// unauthenticated port bypasses nothing.
     pub fn allows_anonymous_access(&self) -> bool {
         let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;
         self.authorizer_rules().is_none()
@@ -214,7 +215,8 @@ impl Config {
             && self.client_listeners().is_ok_and(|all| all.first().is_some_and(is_plaintext))
     }
 
-    /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable credentials, so they need TLS.
+    /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable
+    /// credentials, so they need TLS.
     pub fn offered_mechanisms(&self, protocol: SecurityProtocol) -> Vec<&'static str> {
         let mut offered = scram::Mechanism::ALL.map(scram::Mechanism::name).to_vec();
         if protocol.has_tls() || self.sasl_plain_without_tls {
@@ -226,7 +228,7 @@ impl Config {
         offered
     }
 
-    /// What the claims of OAUTHBEARER tokens must satisfy.
+    /// The requirements on the claims of OAUTHBEARER tokens.
     pub fn claim_rules(&self) -> ClaimRules {
         let audience = self.sasl_oauthbearer_expected_audience.as_deref().unwrap_or_default().split(',');
         ClaimRules {
@@ -237,10 +239,11 @@ impl Config {
         }
     }
 
-    /// The TLS provider of a listener with these settings: those suites of `ssl.cipher.suites` that are supported.
+    /// The TLS provider of a listener with these settings, restricted to the supported suites in
+    /// `ssl.cipher.suites`.
     ///
     /// # Errors
-    /// None of them is, or none belongs to an enabled protocol.
+    /// No listed suite is supported, or none belongs to an enabled protocol.
     pub fn crypto_provider(&self) -> Result<CryptoProvider, String> {
         let provider = ciphers::provider_of(self.ssl_cipher_suites.as_deref())
             .map_err(|error| format!("ssl_cipher_suites {error}"))?;

@@ -1,4 +1,5 @@
-//! Valid settings that give less security than they appear to. Startup logs these warnings, and `--check` prints them.
+//! Valid settings that give less security than they appear to. Startup logs these warnings, and `--check`
+//! prints them.
 
 use super::Config;
 use super::listeners::{Listener, listener_key};

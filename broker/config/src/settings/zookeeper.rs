@@ -1,4 +1,4 @@
-//! The settings of `zookeeper_*`: their types, and what the tree is told of them.
+//! The `zookeeper_*` settings: their types, and the settings of the znode tree derived from them.
 
 use coord::config::ConfigType;
 use coord::znode::ZnodeSettings;
@@ -9,28 +9,28 @@ use crate::settings::Config;
 use crate::settings::listeners::{Listener, SecurityProtocol, ZOOKEEPER_LISTENER};
 use crate::values::{HostPort, Value};
 
-/// The port that ZooKeeper's clients know.
+/// ZooKeeper's standard client port.
 pub const USUAL_PORT: u16 = 2181;
-/// The tree may take this part of the broker's memory, if nothing is said.
+/// By default, the tree may use the broker's memory divided by this.
 const MEMORY_SHARE: u64 = 8;
-/// Clients' writes may take this part of `low_space_bytes`, up to [`RESERVE_BYTES_MAX`].
+/// Client writes may use `low_space_bytes` divided by this, up to [`RESERVE_BYTES_MAX`].
 const RESERVE_SHARE: u64 = 16;
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
-/// Where ZooKeeper's clients connect.
+/// The listen address for ZooKeeper clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ZookeeperListen {
-    /// At the usual port on the host of `listen`, if that is free and the cluster is open to everybody.
+    /// The default port on the host of `listen`, if the port is free and does not bypass authentication or
+    /// ACLs.
     Auto,
-    /// Nowhere.
     Off,
-    /// There.
+    /// This address, which must be available.
     At(HostPort),
-    /// There, if nobody else is.
+    /// This address, unless it is in use.
     IfFree(HostPort),
 }
 
-/// What stands in front of an address that can be done without.
+/// The prefix of an optional address.
 const IF_FREE: &str = "if-free ";
 
 impl Value for ZookeeperListen {
@@ -62,12 +62,12 @@ impl Value for ZookeeperListen {
     const KIND: ConfigType = ConfigType::String;
 }
 
-/// Four-letter words that are answered.
+/// The enabled four-letter-word commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Words(pub Vec<Word>);
 
 impl Words {
-    /// All but those whose answers can be large.
+    /// All commands except those whose responses can be large.
     pub fn usual() -> Self {
         let is_large = |word: &Word| matches!(word, Word::Wchc | Word::Wchp | Word::Dump);
         Words(Word::ALL.iter().copied().filter(|word| !is_large(word)).collect())
@@ -113,14 +113,15 @@ impl Config {
         })
     }
 
-    /// The SASL mechanisms of the ZooKeeper port, of which these are the settings.
+    /// The SASL mechanisms of the ZooKeeper port. `self` must be the configuration of that listener.
     pub fn zookeeper_mechanisms(&self) -> Vec<&'static str> {
         let digest = (!self.sasl_jaas_config.0.is_empty()).then_some(digest_md5::NAME);
         digest.into_iter().chain(self.sasl_kerberos_keytab.as_ref().map(|_| kafka_kerberos::NAME)).collect()
     }
 
-    /// Where ZooKeeper's clients connect, and whether somebody has asked for that place. A port is taken without being asked for only where everybody may do everything, and
-    /// not by brokers whose own port the kernel chooses.
+    /// The address of the ZooKeeper port, and whether binding it is required. `auto` opens the port only if
+    /// the broker allows anonymous access or the port itself is secured, and never if the main listener has
+    /// port 0.
     pub fn zookeeper_address(&self) -> Option<(HostPort, bool)> {
         match &self.zookeeper_listen {
             ZookeeperListen::Off => None,
@@ -129,7 +130,7 @@ impl Config {
             ZookeeperListen::Auto => {
                 let listeners = self.client_listeners().ok()?;
                 let main = listeners.first()?;
-                // A controller-only node's settings do not say what the brokers require.
+                // A controller-only node's settings do not show whether the brokers require authentication.
                 let is_open = self.allows_anonymous_access() && self.process_roles.broker()
                     || self.zookeeper_security_protocol != SecurityProtocol::Plaintext;
                 let host = main.listen.host.clone();
@@ -139,7 +140,7 @@ impl Config {
     }
 }
 
-/// The settings that are cheap to work out; the tree itself needs [`settings_within`].
+/// The settings that are cheap to compute. The tree itself needs [`tree_settings`].
 pub fn znode_settings(config: &Config) -> ZnodeSettings {
     ZnodeSettings {
         tick_ms: i32::try_from(config.zookeeper_tick_ms).unwrap_or(i32::MAX),
@@ -153,7 +154,7 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
     }
 }
 
-/// What the tree is told, on a broker that has so much memory.
+/// The complete settings of the tree on a broker with `memory_bytes` of memory.
 pub fn settings_within(config: &Config, memory_bytes: u64) -> ZnodeSettings {
     let settings = znode_settings(config);
     let share = usize::try_from(memory_bytes / MEMORY_SHARE).unwrap_or(usize::MAX);

@@ -1,12 +1,14 @@
-//! Variables that begin with `BROKER_` and are not meant for the broker, because somebody else makes them.
+//! Detection of `BROKER_*` variables that other programs set.
 //!
-//! Kubernetes gives each container variables for every service of its namespace, as Docker's links did. If a service is called `broker`, or `broker-` and more,
-//! they begin as ours do: `BROKER_SERVICE_HOST`, `BROKER_PORT=tcp://10.0.0.1:9092`, `BROKER_PORT_9092_TCP_ADDR`.
+//! Kubernetes gives each container variables for every service in its namespace, as Docker links did. For a
+//! service named `broker` or `broker-*`, they have the same prefix as settings: `BROKER_SERVICE_HOST`,
+//! `BROKER_PORT=tcp://10.0.0.1:9092`, `BROKER_PORT_9092_TCP_ADDR`.
 
-/// Whether the variable `BROKER_<name>` with this value is one that others are known to make, and not a misspelled setting.
+/// Whether `BROKER_<name>` with this value is known to come from another program, rather than being a
+/// misspelled setting.
 pub(crate) fn is_of_others(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
-    // The name of a service's port follows: `BROKER_SERVICE_PORT_KAFKA`.
+    // A port name may follow: `BROKER_SERVICE_PORT_KAFKA`.
     if words.windows(2).any(|pair| pair == ["SERVICE", "PORT"]) {
         return true;
     }
@@ -16,10 +18,10 @@ pub(crate) fn is_of_others(name: &str, value: &str) -> bool {
             number.parse::<u16>().is_ok() && matches!(*protocol, "TCP" | "UDP" | "SCTP")
         }
         [.., "PORT"] => ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme)),
-        // Of a Docker link: the names of both containers, and the other one's own variables.
+        // Docker links: the names of both containers, and the linked container's environment.
         ["NAME"] => value.starts_with('/'),
         ["ENV", _, ..] => true,
-        // Where clients of some task queues find their broker.
+        // The broker URL of some task queues.
         ["URL"] => value.contains("://"),
         _ => false,
     }

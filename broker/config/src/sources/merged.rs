@@ -1,4 +1,4 @@
-//! Settings while they are put together: the values in force so far, and where each comes from.
+//! Merges settings from their sources, and tracks the origin of each value.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::settings::names::{canonical, find, normalised};
 use crate::settings::secrets::{shown_if_invalid, shown_if_unknown};
 use crate::settings::{Config, SETTINGS};
 
-/// The values in force, and their origins.
+/// The effective values and their origins.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Merged {
-    /// The values.
     pub config: Config,
-    /// Where each value that was given comes from, by the setting's name in `broker.toml`. What is not here has its default.
+    /// The origin of each explicit value, by the setting's name in `broker.toml`. Settings without an entry
+    /// have their default.
     pub origins: BTreeMap<String, String>,
 }
 
@@ -32,12 +32,13 @@ impl Merged {
             .is_some_and(|origin| origin == super::from_kafka::KAFKAS_DEFAULT)
     }
 
-    /// Sets a value unless it was given.
+    /// Sets a value unless the operator has set it.
     pub(crate) fn apply_default(&mut self, origin: &str, name: &str, value: &str) -> Result<(), ConfigError> {
         if self.is_given(name) { Ok(()) } else { self.apply(origin, name, value) }
     }
 
-    /// Sets one value. `origin` is a file, a variable or the command line; `key` is the name as written there.
+    /// Sets one value. `origin` is a file, a variable or the command line; `key` is the name as written
+    /// there.
     pub(crate) fn apply(&mut self, origin: &str, key: &str, value: &str) -> Result<(), ConfigError> {
         let name = normalised(key);
         let bad_value = |allowed| ConfigError::BadValue {
@@ -52,7 +53,8 @@ impl Merged {
         if let Some(setting) = find(&name) {
             (setting.set)(config, value).map_err(bad_value)?;
             self.origins.insert(setting.name.to_owned(), told(setting.name));
-            // The short form says the same as Kafka's settings: what is given last counts. For `listen` after `listeners`, see `settle_listen`.
+            // The short forms and Kafka's settings are equivalent, so the last one wins. For `listen` after
+            // `listeners`, see `finalize_listen`.
             let replaced = match setting.name {
                 "listeners" if !config.listeners.0.is_empty() => {
                     config.listen = Config::default().listen;
@@ -78,7 +80,7 @@ impl Merged {
         }
         let name = canonical(&name);
         if let Some(of_listener) = name.strip_prefix("listener_name_") {
-            // Whose it is can be told when all listeners are known.
+            // The listener name is validated later, once all listeners are known.
             config.of_listeners.insert(of_listener.to_owned(), value.to_owned());
             self.origins.insert(name.clone(), told(&name));
             return Ok(());
@@ -87,7 +89,8 @@ impl Merged {
         Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: shown_if_unknown(key), hint })
     }
 
-    /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address, never a security protocol.
+    /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address,
+    /// never a security protocol.
     pub(crate) fn settle_listen(&mut self) -> Result<(), ConfigError> {
         let Merged { config, origins } = self;
         let Some(origin) = origins.get("listen").cloned() else { return Ok(()) };
@@ -113,12 +116,12 @@ impl Merged {
     }
 }
 
-/// Kafka's name of the default of a topic config, by its normalised name.
+/// Looks up Kafka's name for the default of a topic config by its normalized name.
 pub(crate) fn topic_default(name: &str) -> Option<&'static str> {
     topic_default_names().find(|known| normalised(known) == name)
 }
 
-/// The known name that is most like this one.
+/// The known name with the smallest edit distance, if it is close enough to suggest.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let known = SETTINGS.iter().map(|setting| setting.name).chain(topic_default_names());
     let (distance, best) = known.map(|known| (strsim::levenshtein(name, &normalised(known)), known)).min()?;

@@ -1,4 +1,5 @@
-//! The audit log of HTTP requests. Changes are always written; refusals are rate-limited like other log lines.
+//! The audit log of HTTP requests. Changes are always written; rejections are rate-limited like other log
+//! lines.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -8,7 +9,7 @@ use hyper::Method;
 use super::caller::Caller;
 use crate::http::{AuditNotes, Request, Response};
 
-/// As in nginx.
+/// The nonstandard status that nginx logs for a client disconnect.
 const CLIENT_DISCONNECTED: u16 = 499;
 
 /// Logs a change when it is dropped, which also happens if the client disconnects.
@@ -32,7 +33,7 @@ impl Drop for ChangeLog<'_> {
     fn drop(&mut self) {
         let ChangeLog { caller, peer, method, path, query, notes, status } = &*self;
         let (principal, service, object) = (caller.name(), caller.port.client_id(), notes.object.get());
-        // What users have named themselves is quoted.
+        // User-supplied text is quoted.
         if (400..CLIENT_DISCONNECTED).contains(status) || notes.is_logged_separately.get() {
             broker_log::info!(target: "audit", %principal, %peer, %method, ?path, ?query, status, object, "{service} change request");
         } else {

@@ -52,15 +52,15 @@ impl Traffic {
 #[derive(Clone)]
 pub struct Caller {
     pub(crate) traffic: Traffic,
-    /// Its principal and address.
+    /// The client's principal and address.
     pub session: Session,
     pub(crate) port: Port,
-    /// `None` for the node itself, and for whoever has its permissions.
+    /// `None` for the node itself and for the operator, who has the node's permissions.
     pub policy: Option<Arc<Policy>>,
 }
 
 impl Caller {
-    /// Whether the caller may do something. Nothing is logged, as for the entries of a list.
+    /// Whether ACLs allow the operation. Denials are not logged, so this is suitable for filtering lists.
     pub fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.policy
             .as_ref()
@@ -72,17 +72,17 @@ impl Caller {
         self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether it may describe the topic.
+    /// Whether the caller may describe the topic.
     pub fn sees_topic(&self, name: &str) -> bool {
         self.may(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// Whether it may describe the subject's topic.
+    /// Whether the caller may describe the subject's topic.
     pub fn sees_subject(&self, subject: &str) -> bool {
         self.sees_topic(schemas::registry::subject::topic_of(subject))
     }
 
-    /// Like [`Caller::may`], with status 403 and an entry in the audit log.
+    /// Like [`Caller::may`], but a denial returns status 403 and is written to the audit log.
     pub fn require(
         &self,
         operation: Operation,
@@ -106,12 +106,12 @@ impl Caller {
         self.require(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether it is exempt from ACLs.
+    /// Whether the caller is exempt from ACLs.
     pub fn is_super_user(&self) -> bool {
         self.policy.as_ref().is_none_or(|policy| policy.is_super_user(&self.session.principal))
     }
 
-    /// For what no ACL can grant.
+    /// Guards operations that no ACL can grant.
     pub fn require_super_user(&self) -> Result<(), Response> {
         if self.is_super_user() {
             return Ok(());

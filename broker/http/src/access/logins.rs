@@ -1,4 +1,5 @@
-//! Authenticates requests. Every request repeats its credentials, so successes are cached until the credentials change.
+//! Authenticates requests. Every request repeats its credentials, so successes are cached until the
+//! credentials change.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -24,7 +25,7 @@ const PASSWORD_MS: i64 = 3_600_000;
 /// How long a token outlives the removal of its signing key.
 const TOKEN_MS: i64 = 60_000;
 const SESSION_MS: i64 = 12 * 3_600_000;
-/// A further session ends the user's oldest.
+/// At this limit, a new session evicts the user's oldest.
 const SESSIONS_PER_USER: usize = 100;
 const UNPOISONED: &str = "a panic ends the process";
 
@@ -121,7 +122,7 @@ impl Logins {
         request.channel.is_encrypted || request.peer.ip().is_loopback() || policy.allows_cleartext
     }
 
-    /// The user of a request. It is anonymous if the listener has no authentication.
+    /// Authenticates a request. The caller is anonymous if the listener has no authentication.
     pub async fn authenticate(&self, request: &Request, port: Port) -> Result<Caller, Response> {
         let mut policy = self.policy().await;
         let principal = match &request.channel.certificate {
@@ -169,7 +170,8 @@ impl Logins {
         self.verify(authorization.as_bytes(), proof, request, policy).await
     }
 
-    /// A check may wait in a queue, so it replaces `policy` with the one that it used. Cached logins and sessions compare their credentials with that.
+    /// Verification may wait in a queue, so `policy` is replaced with the one that was used. Cached logins
+    /// and sessions record their credentials from that policy.
     async fn verify(
         &self,
         credential: &[u8],
@@ -177,7 +179,7 @@ impl Logins {
         request: &Request,
         policy: &mut Arc<Policy>,
     ) -> Result<Principal, Response> {
-        // Each address is verified by itself, so that the audit log has it.
+        // The cache key includes the address, so that each address appears in the audit log.
         let kind = if matches!(proof, Proof::Certificate(_)) { "certificate" } else { "header" };
         let key = self.key(&format!("{kind} from {} ", request.peer.ip()), credential);
         if let Some(principal) = self.verified.get(&key, policy) {
@@ -199,7 +201,8 @@ impl Logins {
         Ok(principal)
     }
 
-    /// A token for a caller that has sent its password. It is valid on this node until that changes.
+    /// Issues a session token to a caller that has sent its password. The token is valid on this node until
+    /// it expires or the password changes.
     pub fn open_session(&self, caller: &Caller, request: &Request) -> Option<String> {
         let policy =
             caller.policy.as_ref().filter(|policy| policy.requires_login && request.token().is_none())?;

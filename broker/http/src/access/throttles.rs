@@ -1,4 +1,5 @@
-//! Enforces quotas. A Kafka connection is paused; here the user's later requests of the same kind wait.
+//! Quota enforcement. Instead of muting a connection as Kafka does, it delays the user's later requests of
+//! the same traffic class.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -37,7 +38,7 @@ pub struct Throttles {
     until: Mutex<RecentMap<Key, Option<Instant>>>,
 }
 
-/// It includes the user's quotas, so that a change of them ends the wait.
+/// The key includes the user's quota values, so that changing a quota ends the throttling.
 type Key = (Port, super::Traffic, String, [Option<u64>; 4]);
 
 fn key(caller: &Caller) -> Option<Key> {
@@ -60,7 +61,7 @@ impl Throttles {
         Throttles { shards, until: Mutex::default() }
     }
 
-    /// Notes the throttle time of a response.
+    /// Records the throttle time of a response.
     pub fn note(&self, caller: &Caller, time_ms: i64) {
         if time_ms > 0
             && let Some(key) = key(caller)

@@ -37,7 +37,7 @@ pub(super) fn no_memory(shortage: Shortage) -> ClientError {
     ClientError::Refused { what: "reading a response".to_owned(), code, message }
 }
 
-/// Denies early what a Kafka request would be denied, with the same error code.
+/// Authorizes an operation early. A denial has the error code that the Kafka request would return.
 pub fn require(
     caller: &Caller,
     operation: Operation,
@@ -54,7 +54,7 @@ pub fn require(
         .map_err(|denial| error_response(code, Some(&denial.message())))
 }
 
-/// Names `topic` if `error` says that it does not exist. Kafka's own message does not.
+/// Adds the name of `topic` to an unknown-topic error, because Kafka's message omits it.
 pub fn topic_error(topic: &str, error: ClientError) -> ClientError {
     match error.code() {
         Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {

@@ -1,4 +1,4 @@
-//! Fetches whose results outlive the response.
+//! Fetches record batches within the memory budget, and copies them out of the response.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,9 +20,11 @@ use crate::access::{THROTTLE_WAIT_MAX, quota_exceeded};
 use crate::kafka::Operator;
 use crate::limits::{self, FETCHES, Share, Shortage, account};
 
-/// Small enough that a shard can send the response to another node without delaying its clients. A larger batch is still returned whole.
+/// Small enough that a shard can send the response to another node without delaying its clients. A larger
+/// batch is still returned whole.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// After this time a fetch gives up its share of [`FETCHES`], so that reads from an unresponsive leader fail without queuing.
+/// After this time a fetch releases its share of [`FETCHES`], so that reads from an unresponsive leader fail
+/// without queuing.
 const SLOW_FETCH: Duration = Duration::from_secs(1);
 
 /// The error of a partition whose next batch exceeds [`limits::item_bytes_max`].
@@ -30,26 +32,23 @@ pub const BATCH_TOO_LARGE: ErrorCode = ErrorCode::RECORD_LIST_TOO_LARGE;
 
 /// One partition of a fetch response.
 pub struct Fetched {
-    /// The partition's index.
     pub partition: i32,
-    /// Without an error, the other fields are valid. [`BATCH_TOO_LARGE`] says that the next batch exceeds the limit.
+    /// The other fields are only valid without an error. [`BATCH_TOO_LARGE`] means that the next batch
+    /// exceeds the limit.
     pub error: ErrorCode,
-    /// The first readable offset.
     pub log_start_offset: i64,
-    /// Where `read_committed` ends.
     pub last_stable_offset: i64,
-    /// Where `read_uncommitted` ends.
     pub high_watermark: i64,
     /// The aborted transactions that overlap the batches.
     pub aborted: AbortedTransactions,
     /// Record batches, as stored.
     pub batches: Vec<u8>,
-    /// The charge for them.
+    /// The memory charge for `batches`.
     pub memory: Share,
 }
 
 impl Fetched {
-    /// `free_bytes` is what the response may still use without a charge.
+    /// `free_bytes` is the response's remaining uncharged allowance.
     fn new(partition: i32, data: &PartitionData<'_>, free_bytes: &mut usize) -> Result<Fetched, Shortage> {
         let batches = data.records.as_ref().map(Records::contiguous).unwrap_or_default();
         let charged = batches.len().saturating_sub(*free_bytes);
@@ -67,7 +66,7 @@ impl Fetched {
     }
 }
 
-/// The most that a fetch from `topic` is expected to return, as a share of [`FETCHES`].
+/// The expected maximum size of a fetch response from `topic`, which is reserved in [`FETCHES`].
 async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
     let name = topic.to_owned();
     let batch_bytes = operator.admin.shards.call(CONTROLLER_SHARD, move |shard| {
@@ -79,10 +78,10 @@ async fn expected_bytes(operator: Operator<'_>, topic: &str) -> usize {
     (batch_bytes.await as usize).clamp(RESPONSE_BYTES, limits::item_bytes_max() / 2)
 }
 
-/// Fetches once from `leader`. `positions` are partitions and offsets. It waits for a short throttle time.
+/// Fetches once from `leader`, waiting out short throttling. `positions` are partitions and offsets.
 ///
-/// `is_queued` is true while the fetch waits for a share of the pool `fetches`. After a timeout, it distinguishes overload from an
-/// unresponsive leader.
+/// `is_queued` is true while the fetch waits for a share of the pool `fetches`. After a timeout, it
+/// distinguishes overload from an unresponsive leader.
 pub async fn fetch(
     operator: Operator<'_>,
     leader: i32,
@@ -104,7 +103,7 @@ pub async fn fetch(
         )
         .await
         {
-            // Records have arrived, but too many at once.
+            // The response was too large without a reservation, so retry with one.
             Err(error)
                 if matches!(error.code(), Some(BATCH_TOO_LARGE | ErrorCode::THROTTLING_QUOTA_EXCEEDED)) => {}
             outcome => return outcome,
@@ -170,7 +169,7 @@ async fn request(
         // This Fetch version identifies topics by name, so it needs no topic ids.
         let throttle_ms =
             client.fetch(leader, &BTreeMap::new(), &positions, limits, isolation_level, visit).await?;
-        // A throttled response has no partitions, which must not pass for the end of the log.
+        // A throttled response has no partitions, which must not be mistaken for the end of the log.
         if throttle_ms <= 0 || !fetched.is_empty() {
             break;
         }
@@ -184,7 +183,8 @@ async fn request(
         tokio::time::sleep(wait).await;
     }
     let mut fetched = fetched.into_iter().collect::<Result<Vec<_>, _>>().map_err(no_memory)?;
-    // A failed fetch does not tell on which side of the log its offset is.
+    // OFFSET_OUT_OF_RANGE does not indicate whether the offset is before the start or after the end of the
+    // log.
     for data in fetched.iter_mut().filter(|data| data.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
         let mut leaders = PartitionsByBroker::default();
         leaders.add(leader, topic, data.partition);

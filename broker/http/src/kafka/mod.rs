@@ -2,8 +2,9 @@
 //!
 //! - `operator`: the caller; `view`: the cluster metadata that it may see;
 //! - `transport`: carries the client's requests to nodes;
-//! - `routing`: takes leaders and replicas from this node's metadata image, so that pages need no Metadata requests;
-//! - `fetched`: fetches records; `payload`: decompresses them; `positions`: where a reader continues;
+//! - `routing`: reads leaders and replicas from this node's metadata image, so that handlers need no Metadata
+//!   requests;
+//! - `fetched`: fetches records; `payload`: decompresses them; `positions`: a reader's offsets;
 //! - `error`: turns client errors into HTTP responses.
 
 mod error;

@@ -1,4 +1,4 @@
-//! Makes requests for a caller.
+//! The context in which Kafka requests are made on behalf of a caller.
 
 use coord::types::BrokerId;
 
@@ -10,17 +10,16 @@ use crate::state::Admin;
 pub struct Operator<'a> {
     /// The state of this node.
     pub admin: &'a Admin,
-    /// Whose permissions apply.
+    /// The caller whose permissions apply.
     pub caller: &'a Caller,
 }
 
 impl<'a> Operator<'a> {
-    /// With all permissions. Its results must be limited to what the real caller may see.
+    /// Acts with the node's full permissions. Results must be filtered to those that the real caller may see.
     pub fn node(admin: &'a Admin) -> Operator<'a> {
         Operator { admin, caller: &admin.node }
     }
 
-    /// The id of this node.
     pub fn node_id(&self) -> BrokerId {
         BrokerId(self.admin.broker.config.node_id)
     }

@@ -11,10 +11,8 @@ use crate::limits::{self, Share, Shortage, account};
 /// Why a batch cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
-    /// It is damaged.
     #[error(transparent)]
     Corrupt(#[from] BatchError),
-    /// There is no memory for it.
     #[error(transparent)]
     Memory(#[from] Shortage),
 }

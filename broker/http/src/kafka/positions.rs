@@ -1,4 +1,4 @@
-//! Where to go on, partition by partition: `0:15,1:20`.
+//! A reader's offset in each partition, in the text format `0:15,1:20`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::http::Response;
 pub struct Positions(BTreeMap<i32, i64>);
 
 impl Positions {
-    /// Reads what [`fmt::Display`] has written.
+    /// Parses the format of [`fmt::Display`].
     pub fn parse(text: &str) -> Result<Positions, Response> {
         let position = |part: &str| {
             let (partition, offset) = part.split_once(':')?;
@@ -32,7 +32,6 @@ impl Positions {
         self.0.get(&partition).copied()
     }
 
-    /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (i32, i64)> + '_ {
         self.0.iter().map(|(partition, offset)| (*partition, *offset))
     }

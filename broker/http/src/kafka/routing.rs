@@ -1,4 +1,5 @@
-//! Groups partitions by broker, using this node's metadata image. Offline and unknown partitions have no leader and are omitted.
+//! Groups partitions by broker, using this node's metadata image. Offline and unknown partitions have no
+//! leader and are omitted.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A client transport without sockets. It hands request frames to this node's handlers, or to another node over the cluster links.
+//! A client transport without sockets. It hands request frames to this node's handlers, or to another node
+//! over the cluster links.
 //!
 //! Frames are encoded and decoded on the HTTP thread, not on a shard.
 
@@ -28,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional time to wait for a response, so that a node can report its own timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(5);
 
-/// A response, and what is decoded from it.
+/// The multiple of a response's size that is charged for it and its decoded form.
 const RESPONSE_COPIES: usize = 3;
 
 /// Versions are not negotiated. Every release that can be in the same cluster must support these.
@@ -77,7 +78,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
 pub type Client<'a> = kafka_client::Client<NodeTransport<'a>>;
 
 impl<'a> Operator<'a> {
-    /// A client that acts for this operator. It does not retry, so a page fails fast and a change is never sent twice.
+    /// A client with this caller's permissions. It does not retry, so a request fails fast and a change is
+    /// never sent twice.
     pub fn client(self) -> Client<'a> {
         self.retrying_client(Duration::ZERO)
     }
@@ -87,8 +89,8 @@ impl<'a> Operator<'a> {
         self.client_with(retry_timeout, None)
     }
 
-    /// A client for fetches. A response that `reservation` does not cover, because there is none, it has ended or it is
-    /// too small, needs a share of [`FETCHES`] on arrival, and is dropped without one.
+    /// A client for fetches. If `reservation` is absent, released or too small, a response needs a share of
+    /// [`FETCHES`] on arrival, and is dropped without one.
     pub(super) fn fetching_client(self, reservation: Weak<Share>) -> Client<'a> {
         self.client_with(Duration::ZERO, Some(reservation))
     }
@@ -183,7 +185,7 @@ impl NodeStream<'_> {
         ClientError::Connection { address: self.peer(), source: io::Error::other(reason.into()) }
     }
 
-    /// The inner error says why the response was dropped.
+    /// Sends a request and awaits its response. The inner error is the reason that the response was dropped.
     async fn exchange(&self, request: Bytes) -> Result<Result<Arrived, Shortage>, String> {
         static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
         let Operator { admin, caller } = self.operator;
@@ -211,7 +213,7 @@ impl NodeStream<'_> {
     }
 }
 
-/// A response on its way from a shard to an HTTP thread.
+/// A response in transit from a shard to an HTTP thread.
 struct Arrived {
     segments: Vec<Bytes>,
     bytes: usize,
@@ -229,7 +231,7 @@ impl Arrived {
             // The largest reservation is half of the largest response.
             let reserved = reservation.upgrade().filter(|share| bytes <= 2 * share.amount());
             reserved.or_else(|| FETCHES.try_take(tenant, bytes).map(Arc::new)).ok_or_else(|| {
-                // A long poll never had a reservation, and is repeated with one.
+                // A long poll never had a reservation, and is retried with one.
                 let shortage = Shortage::Exhausted(FETCHES.name);
                 if reservation.ptr_eq(&Weak::new()) { shortage } else { FETCHES.reject(shortage) }
             })
@@ -260,7 +262,7 @@ impl Stream for NodeStream<'_> {
                 }
                 Ok(frame_body(&segments))
             }
-            // Every release rejects an unknown kind of request with these words.
+            // Every release rejects an unknown kind of request with this message.
             Ok(Err(reason)) if reason.ends_with("earlier version") => Err(ClientError::Refused {
                 what: self.peer(),
                 code: protocol::ErrorCode::UNSUPPORTED_VERSION,
@@ -275,7 +277,8 @@ impl Stream for NodeStream<'_> {
     }
 }
 
-/// Joins the segments of a frame and strips its length prefix. A truncated frame becomes empty, which fails to decode.
+/// Joins the segments of a frame and strips its length prefix. A truncated frame becomes empty, which fails
+/// to decode.
 fn frame_body(segments: &[Bytes]) -> Bytes {
     let frame: Bytes = match segments {
         [frame] => frame.clone(),

@@ -1,4 +1,5 @@
-//! The cluster's metadata, as this node has heard of it. The shard gives shared parts away, and the rest is done here.
+//! A snapshot of this node's cluster metadata. The shard only hands out shared references to topics;
+//! filtering runs on the HTTP thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,26 +21,25 @@ use crate::state::Topics;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// So many topics are taken from the shard at once: it has other things to do.
+/// The number of topics per shard call, which is limited so as not to stall the shard.
 const TOPICS_AT_ONCE: usize = 500;
 
-/// The metadata at one moment.
+/// A snapshot of the cluster metadata.
 pub struct View {
-    /// The cluster.
     pub cluster_id: Uuid,
-    /// The active controller, or none.
+    /// The active controller, if one is known.
     pub controller: Option<BrokerId>,
     /// All registered brokers.
     pub brokers: Vec<BrokerRegistration>,
-    /// For each of them, how many directories are cordoned.
+    /// The number of cordoned directories for each entry of `brokers`.
     pub cordoned_dirs: Vec<usize>,
-    /// The topics that the caller may describe, by name.
+    /// The topics that the caller may describe, sorted by name.
     pub topics: Topics,
-    /// The configs that topics have if they say nothing else.
+    /// The defaults of topic configs.
     pub defaults: TopicDefaults,
     /// The cluster's format version.
     pub format: FormatVersion,
-    /// Why this broker takes no records from producers, if it does not.
+    /// The reason that this broker rejects produce requests, if it does.
     pub produce_refusal: Option<String>,
     offset: i64,
 }
@@ -49,7 +49,7 @@ fn starting() -> Response {
 }
 
 impl Operator<'_> {
-    /// What this node knows of the cluster.
+    /// Returns this node's cluster metadata, with the topics that the caller may describe.
     pub async fn view(&self) -> Result<View, Response> {
         let view = self.admin.shards.call(CONTROLLER_SHARD, |shard| {
             let image = shard.image();
@@ -107,7 +107,7 @@ impl Operator<'_> {
         }
     }
 
-    /// One topic.
+    /// Looks up a topic, which the caller must be allowed to describe.
     pub async fn topic(&self, name: &str) -> Result<Arc<TopicImage>, Response> {
         self.caller.require(Operation::Describe, ResourceType::Topic, name)?;
         let found = timeout(PATIENCE, self.admin.topic(name)).await.map_err(|_| starting())?;
@@ -116,7 +116,7 @@ impl Operator<'_> {
 }
 
 impl View {
-    /// Brokers that take part.
+    /// The unfenced brokers.
     pub fn active(&self) -> Vec<BrokerId> {
         self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
     }
@@ -126,7 +126,7 @@ impl View {
         self.active().iter().map(|broker| broker.0).collect()
     }
 
-    /// What is wrong with a topic's partitions.
+    /// Counts the unhealthy partitions of a topic.
     pub fn problems(&self, topic: &TopicImage) -> PartitionProblems {
         PartitionProblems::of_topic(topic, &self.defaults, self.format)
     }

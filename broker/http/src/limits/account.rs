@@ -1,7 +1,8 @@
-//! What the current connection holds. One task runs a connection's handlers and streams, so the account is task-local.
+//! Resource accounting for the current connection. One task runs a connection's handlers and streams, so the
+//! account is task-local.
 //!
-//! Memory is charged in steps. A step ends with a response or with a chunk of a stream, whose bytes keep their part of the charge until
-//! they are sent. The node's own tasks have no account, and are not charged.
+//! Memory is charged in steps. A step ends with a response or with a chunk of a stream, whose bytes keep
+//! their part of the charge until they are sent. The node's own tasks have no account, and are not charged.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
@@ -17,11 +18,12 @@ tokio::task_local! {
     static CURRENT: Arc<Account>;
 }
 
-/// The place of a request among those in progress. Its connection is not replaced while this exists.
+/// A request's slot in its port's pool of in-flight requests. The connection is not evicted while the ticket
+/// exists.
 pub(crate) type Ticket = Arc<Share>;
 
 struct State {
-    /// It also has the tenant.
+    /// Also identifies the tenant.
     memory: Share,
     /// The bytes of this step. `memory` covers them once they exceed [`FREE_BYTES`].
     owed: usize,
@@ -72,18 +74,18 @@ impl Account {
         self.0.lock().expect("a panic ends the process")
     }
 
-    /// Makes it the current account of `task`.
+    /// Runs `task` with this as its current account.
     pub fn run<F: Future>(self: Arc<Account>, task: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, task)
     }
 
-    /// `None` while it has an admitted request, or a large response that is not sent yet.
+    /// The time of last use; `None` while the connection has an admitted request or an unsent large response.
     pub fn idle_since(&self) -> Option<Instant> {
         let state = self.lock();
         (!state.has_ticket()).then_some(state.last_used)
     }
 
-    /// How long it has been unused. A request in progress counts as use.
+    /// How long the connection has been unused. A request in progress counts as use.
     pub fn idle_time(&self, now: Instant) -> Duration {
         let mut state = self.lock();
         if state.is_handling || state.has_ticket() {
@@ -101,12 +103,13 @@ fn with<R>(change: impl FnOnce(&mut State) -> R) -> Option<R> {
     CURRENT.try_with(|account| change(&mut account.lock())).ok()
 }
 
-/// On whose behalf the current task runs.
+/// The tenant on whose behalf the current task runs.
 pub fn tenant() -> Tenant {
     with(|state| state.memory.tenant()).unwrap_or_default()
 }
 
-/// Assigns the current request to a tenant, and takes one of `pool` for it. It may be repeated.
+/// Assigns the current request to a tenant and takes a ticket from `pool`. May be called again for the same
+/// request.
 pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Shortage> {
     let admitted = with(|state| {
         if state.memory.tenant() != tenant {
@@ -122,12 +125,12 @@ pub(crate) fn admit(pool: &'static FairPool, tenant: Tenant) -> Result<(), Short
     admitted.unwrap_or(Ok(()))
 }
 
-/// Keeps the connection open for a health check, if one of `pool` is free.
+/// Protects a health check's connection from eviction, if `pool` has a free permit.
 pub(crate) fn protect(pool: &'static FairPool) {
     with(|state| state.ticket = pool.try_take(state.memory.tenant(), 1));
 }
 
-/// Begins a request, and charges its head.
+/// Begins a request, and charges its URL and headers.
 pub(crate) fn begin(head_bytes: usize) -> Result<(), Shortage> {
     let charged = with(|state| {
         state.is_handling = true;
@@ -141,7 +144,7 @@ pub fn charge(bytes: usize) -> Result<(), Shortage> {
     with(|state| state.charge(bytes)).unwrap_or(Ok(())).inspect(|()| prepare(bytes))
 }
 
-/// Like [`charge`], but it waits.
+/// Like [`charge`], but waits for memory.
 pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
     if bytes <= FREE_BYTES {
         return charge(bytes);
@@ -149,7 +152,7 @@ pub async fn reserve(bytes: usize) -> Result<(), Shortage> {
     wait_for(bytes).await.map(adopt)
 }
 
-/// Like [`take`], but it waits.
+/// Like [`take`], but waits for memory.
 pub(crate) async fn wait_for(bytes: usize) -> Result<Share, Shortage> {
     let share = match with(|state| state.memory.amount()).filter(|held| *held > FREE_BYTES) {
         Some(held) => Box::pin(MEMORY.wait_for_more(tenant(), held, bytes)).await,
@@ -206,7 +209,7 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// Ends the step with its output.
+/// Ends the step. A large output keeps its charge until the returned bytes are dropped.
 pub(crate) fn settle(bytes: Bytes) -> Result<Bytes, Shortage> {
     let ended = with(|state| {
         (state.owed, state.is_handling, state.last_used) = (0, false, Instant::now());

@@ -1,4 +1,4 @@
-//! The open connections of a port. When it is full, an idle connection gives way to a new one.
+//! The open connections of a port. At the limit, a new connection evicts an idle one.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -14,7 +14,7 @@ use super::account::Account;
 use super::{FairPool, Share, Shortage, Tenant};
 
 struct Connection {
-    /// Its tenant is the client's address.
+    /// The tenant of this share is the client's address.
     share: Share,
     account: Arc<Account>,
     task: AbortHandle,
@@ -39,12 +39,13 @@ impl Connections {
         self.count() >= self.pool.capacity()
     }
 
-    /// Counts a connection that is closed for lack of room.
+    /// Counts a connection that is closed at a limit.
     pub fn count_rejection(&self) {
         self.pool.reject(Shortage::Exhausted(self.pool.name));
     }
 
-    /// Closes the longest idle connection of the address that has the most idle ones. Returns false if none is idle.
+    /// Closes the longest idle connection of the address that has the most idle ones. Returns false if none
+    /// is idle.
     pub fn evict(&self) -> bool {
         self.count_rejection();
         let (mut open, mut by_address) = (self.open.borrow_mut(), BTreeMap::new());
@@ -58,7 +59,8 @@ impl Connections {
         victim.and_then(|(_, (_, id))| open.remove(&id)).inspect(|victim| victim.task.abort()).is_some()
     }
 
-    /// Closes the connections that stay idle for `timeout`. One sweep costs less than a timer for each request.
+    /// Closes the connections that stay idle for `timeout`. One sweep costs less than a timer for each
+    /// request.
     pub async fn close_idle(self: Rc<Self>, timeout: Duration) {
         loop {
             tokio::time::sleep(timeout / 3).await;
@@ -75,7 +77,7 @@ impl Connections {
         let task = tokio::task::spawn_local(
             serve.map(move |()| drop(connections.open.borrow_mut().remove(&id))).boxed_local(),
         );
-        let share = self.pool.try_take(address, 1).expect("the listener has made room");
+        let share = self.pool.try_take(address, 1).expect("the listener has ensured capacity");
         self.open.borrow_mut().insert(id, Connection { share, account, task: task.abort_handle() });
     }
 }

@@ -1,7 +1,7 @@
 //! Returns free heap memory to the system before HTTP takes more.
 //!
-//! Each thread has its own heap, so what one port has freed is of no use to another. The periodic check of `broker_runtime::memory` is
-//! too slow for a burst of requests.
+//! Each thread has its own heap, so memory freed by one port is unavailable to the others. The periodic check
+//! of `broker_runtime::memory` is too slow for a burst of requests.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -9,15 +9,16 @@ use broker_runtime::memory::{resident_bytes, trim};
 
 use super::MEMORY;
 
-/// By how much the use of the budget grows between two checks.
+/// The growth in budget usage that triggers a check.
 const STEP_BYTES: usize = 8 << 20;
 
 /// The setting `memory`.
 pub(super) static NODE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
-/// The lowest use since the last check.
+/// The lowest usage since the last check.
 static LOWEST_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// To be called after `bytes` have been charged, and before they are allocated.
+/// Trims the heap if the process would exceed `memory`. Call it after charging `bytes` and before allocating
+/// them.
 pub(super) fn prepare(bytes: usize) {
     let used = MEMORY.usage().used;
     let before = used.saturating_sub(bytes);

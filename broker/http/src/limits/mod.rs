@@ -1,10 +1,11 @@
 //! The resources that HTTP clients share, documented in `docs/http-limits.md`.
 //!
-//! - `tenant`: who uses a resource; `pool`: divides one resource among tenants; `heap`: keeps the process within `memory`;
-//! - `account`: what the current connection holds; `connections`: which connection gives way to a new one.
+//! - `tenant`: the users of a resource; `pool`: divides one resource among tenants; `heap`: keeps the process
+//!   within `memory`;
+//! - `account`: the resources held by the current connection; `connections`: eviction of idle connections.
 //!
-//! Memory that is kept across an `await`, or that waits for a socket, is charged to [`MEMORY`]. Other memory only needs a limit, because
-//! each thread runs one handler at a time.
+//! Memory that is kept across an `await`, or that waits for a socket, is charged to [`MEMORY`]. Other memory
+//! only needs a limit, because each thread runs one handler at a time.
 
 pub mod account;
 pub(crate) mod connections;
@@ -30,19 +31,20 @@ pub(crate) static REQUESTS: [FairPool; 3] = [
     FairPool::with_reserve("schema-registry-requests", 1344),
     FairPool::with_reserve("http-proxy-requests", 1344),
 ];
-/// Connections to the same ports. There are more than requests, so a new connection can always replace an idle one.
+/// Connections to the same ports. The limits exceed those on requests, so a new connection can always evict
+/// an idle one.
 pub(crate) static CONNECTIONS: [FairPool; 3] = [
     FairPool::permits("console-connections", 256),
     FairPool::permits("schema-registry-connections", 1536),
     FairPool::permits("http-proxy-connections", 1536),
 ];
-/// Health checks whose connection cannot be replaced. Further ones still get a response.
+/// Health checks whose connection is protected from eviction. Further ones still get a response.
 pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
-/// The most bytes that the fetches in progress can return. They are divided among the leaders.
+/// The bytes reserved for the responses of in-flight fetches, divided among the leaders.
 pub(crate) static FETCHES: FairPool = FairPool::with_reserve("fetches", MEMORY_BYTES_MIN / 2);
 /// The proxy's long polls and event streams.
 pub(crate) static READERS: FairPool = FairPool::with_reserve("readers", 512);
-/// Checks of credentials. They share their threads with the logins of Kafka clients.
+/// Credential checks, which share their threads with the logins of Kafka clients.
 pub(crate) static LOGINS: FairPool = FairPool::permits("logins", 8);
 /// Batches that are being validated.
 pub(crate) static VALIDATIONS: FairPool = FairPool::permits("validations", 8);
@@ -69,12 +71,13 @@ pub(crate) fn used_bytes() -> usize {
     MEMORY.usage().used + CONNECTION_BYTES * CONNECTIONS.iter().map(|pool| pool.usage().used).sum::<usize>()
 }
 
-/// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at once.
+/// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at
+/// once.
 pub fn item_bytes_max() -> usize {
     MEMORY.capacity() / 4
 }
 
-/// The error for what exceeds [`item_bytes_max`].
+/// The error for an item that exceeds [`item_bytes_max`].
 pub fn item_too_large() -> Shortage {
     Shortage::TooLarge { limit: item_bytes_max() }
 }

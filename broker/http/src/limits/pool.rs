@@ -10,11 +10,11 @@ use tokio::sync::oneshot;
 
 use super::{LOGGER, Tenant};
 
-/// A tenant may hold this many times what remains free, so at most three quarters of the pool.
+/// A tenant may hold this multiple of the free capacity, so at most three quarters of the pool.
 const HELD_PER_FREE: usize = 3;
-/// The lower factor for new requests leaves room for those that have begun, which would otherwise wait for each other.
+/// The lower factor for new requests leaves capacity for those in progress, which would otherwise deadlock.
 const HELD_PER_FREE_AT_START: usize = 1;
-/// Likewise, bodies that are still being received leave room for handling the complete ones.
+/// Likewise, partly received bodies leave capacity for handling the complete ones.
 const HELD_PER_FREE_FOR_BODIES: usize = 2;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -24,16 +24,15 @@ pub enum Shortage {
     /// A retry may succeed.
     #[error("the HTTP limit on {0} is reached; retry later")]
     Exhausted(&'static str),
-    /// No retry will.
+    /// No retry can succeed.
     #[error("it needs more than the HTTP memory limit of {} MiB, which grows with the setting memory", limit >> 20)]
     TooLarge {
-        /// Bytes.
+        /// In bytes.
         limit: usize,
     },
 }
 
 impl Shortage {
-    /// The HTTP status.
     pub fn status(self) -> u16 {
         if matches!(self, Shortage::Exhausted(_)) { 429 } else { 413 }
     }
@@ -43,25 +42,25 @@ impl Shortage {
 pub struct Usage {
     /// The sum of all shares.
     pub used: usize,
-    /// The size of the pool.
     pub capacity: usize,
-    /// Requests that it has denied.
+    /// The number of rejected requests.
     pub rejections: u64,
 }
 
 struct Waiter {
     tenant: Tenant,
-    /// What its request keeps while it waits.
+    /// The amount that the request already holds.
     held: usize,
     amount: usize,
     held_per_free: usize,
-    /// When each level of its tenant joined the queue or was last served. The lowest goes first.
+    /// The queue position at each tenant level, from when that level joined the queue or was last served. The
+    /// lowest goes first.
     turns: [i64; 3],
     grant: oneshot::Sender<Share>,
 }
 
 impl Waiter {
-    /// The levels that it has in common with `tenant`.
+    /// The number of leading tenant levels shared with `tenant`.
     fn common_levels(&self, tenant: Tenant) -> usize {
         self.tenant.0.iter().zip(tenant.0).take_while(|(own, other)| *own == other).count()
     }
@@ -74,9 +73,9 @@ struct State {
     turn: i64,
 }
 
-/// A limited resource. Tenants that wait for it take turns.
+/// A limited resource that serves waiting tenants round-robin.
 pub struct FairPool {
-    /// In messages and metrics.
+    /// The name in messages and metrics.
     pub name: &'static str,
     has_reserve: bool,
     capacity: AtomicUsize,
@@ -85,12 +84,13 @@ pub struct FairPool {
 }
 
 impl FairPool {
-    /// For what is held briefly. One tenant can have all of it.
+    /// A pool for briefly held resources. One tenant may use all of it.
     pub const fn permits(name: &'static str, capacity: usize) -> FairPool {
         FairPool::new(name, capacity, false)
     }
 
-    /// For what a client can hold as long as it likes. Each tenant leaves a quarter of what the others have left.
+    /// A pool for resources that a client can hold indefinitely. A tenant may use at most three quarters of
+    /// the capacity that the others leave.
     pub const fn with_reserve(name: &'static str, capacity: usize) -> FairPool {
         FairPool::new(name, capacity, true)
     }
@@ -114,7 +114,6 @@ impl FairPool {
         self.capacity.store(capacity, Relaxed);
     }
 
-    /// Its current metrics.
     pub fn usage(&self) -> Usage {
         Usage { used: self.lock().used, capacity: self.capacity(), rejections: self.rejections.load(Relaxed) }
     }
@@ -142,8 +141,8 @@ impl FairPool {
             .is_some_and(|free| !self.has_reserve || held <= held_per_free * free)
     }
 
-    /// Whether a request can reach `total` only if a waiting one gives up. Rejecting those ensures that the latest
-    /// waiter can proceed once the running requests have finished.
+    /// Whether a request can reach `total` only if a waiting one gives up. Rejecting those ensures that the
+    /// latest waiter can proceed once the running requests have finished.
     fn would_deadlock(&self, state: &State, tenant: Tenant, total: usize, held_per_free: usize) -> bool {
         let (mut used, mut held) = (total, total);
         for waiter in &state.waiters {
@@ -176,7 +175,7 @@ impl FairPool {
         Share { pool: self, tenant, amount }
     }
 
-    /// A share of nothing, which can grow.
+    /// An empty share, which can grow.
     pub fn empty(&'static self, tenant: Tenant) -> Share {
         Share { pool: self, tenant, amount: 0 }
     }
@@ -193,12 +192,13 @@ impl FairPool {
         share.grow(amount).map(|()| share)
     }
 
-    /// Waits for a share, at most for 10 s.
+    /// Waits up to 10 s for a share.
     pub async fn wait(&'static self, tenant: Tenant, amount: usize) -> Result<Share, Shortage> {
         self.wait_within(tenant, 0, amount, HELD_PER_FREE_AT_START).await
     }
 
-    /// Like [`FairPool::wait`], for a request that already holds `held`. It fails at once instead of causing a deadlock.
+    /// Like [`FairPool::wait`], for a request that already holds `held`. Fails immediately instead of causing
+    /// a deadlock.
     pub(super) async fn wait_for_more(
         &'static self,
         tenant: Tenant,
@@ -236,7 +236,8 @@ impl FairPool {
         }
         state.waiters.retain(|waiter| !waiter.grant.is_closed());
         state.turn += 1;
-        // Subdivisions cost nothing to invent, so the newest goes first. Otherwise a burst of them would delay all later ones.
+        // A client can create subdivisions for free, so the newest goes first. Otherwise a burst of them
+        // would delay all later ones.
         let ((grant, granted), mut turns) = (oneshot::channel(), [state.turn, -state.turn, -state.turn]);
         for waiter in &state.waiters {
             let levels = waiter.common_levels(tenant);
@@ -278,7 +279,7 @@ impl FairPool {
     }
 }
 
-/// A part of a pool, which is returned when it is dropped.
+/// A reservation in a pool, released on drop.
 pub struct Share {
     pool: &'static FairPool,
     tenant: Tenant,
@@ -286,12 +287,11 @@ pub struct Share {
 }
 
 impl Share {
-    /// Its size.
     pub fn amount(&self) -> usize {
         self.amount
     }
 
-    /// Adds to it without waiting.
+    /// Grows the share without waiting.
     pub fn grow(&mut self, more: usize) -> Result<(), Shortage> {
         if more == 0 {
             return Ok(());
@@ -302,7 +302,7 @@ impl Share {
         Ok(())
     }
 
-    /// Waits until it is at least `amount`, for a request body that is being received.
+    /// Grows the share to at least `amount`, waiting if necessary, for a request body that is being received.
     pub(crate) async fn cover_body(&mut self, amount: usize) -> Result<(), Shortage> {
         if amount > self.amount {
             let more = self.pool.wait_within(

@@ -1,4 +1,4 @@
-//! The parties among which a resource is divided.
+//! Tenants: the users, addresses or other keys among which a resource is divided.
 
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -9,13 +9,14 @@ use coord::security::Principal;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// A user or an address, and two levels of subdivision. Limits apply to the first level, and queues take turns on each level.
+/// A user or an address, with two levels of subdivision. Limits apply to the first level, and queues are
+/// round-robin at each level.
 ///
 /// The default is the node itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Tenant(pub(super) [u64; 3]);
 
-/// An IPv6 host chooses the last 64 bits of its address.
+/// Truncates an IPv6 address to its /64 prefix, because a host can choose the remaining bits.
 fn network(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,
@@ -24,7 +25,7 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 impl Tenant {
-    /// Anything else that has a name, such as a topic.
+    /// A tenant identified by any name, such as a topic's.
     pub fn named(name: impl Hash) -> Tenant {
         Tenant([HASHER.hash_one(name), 0, 0])
     }
@@ -42,12 +43,14 @@ impl Tenant {
         }
     }
 
-    /// An address, subdivided by the claimed user and then by credential, because clients behind a load balancer have one address.
+    /// An address, subdivided by the claimed user and then by credential, because clients behind a load
+    /// balancer have one address.
     pub fn of_login(address: IpAddr, user: &str, credential: &[u8]) -> Tenant {
         Tenant([HASHER.hash_one(network(address)), HASHER.hash_one(user), HASHER.hash_one(credential)])
     }
 
-    /// A node that is fetched from, subdivided by this tenant. An unresponsive node must not delay the reads from others.
+    /// A node that is fetched from, subdivided by this tenant. An unresponsive node must not delay the reads
+    /// from others.
     pub fn on_node(self, node_id: i32) -> Tenant {
         Tenant([HASHER.hash_one(node_id), self.0[0], self.0[1]])
     }

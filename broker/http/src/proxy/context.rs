@@ -1,4 +1,4 @@
-//! What the proxy's handlers share.
+//! State and helpers shared by the proxy's handlers.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::registry::Call;
 use crate::schema_store::{self, Freshness};
 use crate::state::Admin;
 
-/// The most records in a request or a response.
+/// The maximum number of records in a request or a response.
 pub const RECORDS_MAX: usize = 10_000;
 const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl Proxy {
 pub enum SchemaChoice<'a> {
     Id(i32),
     Version(Selector),
-    /// A type and a text, which is registered.
+    /// A schema type and a schema text to register.
     Text(&'a str, &'a str),
 }
 
@@ -61,7 +61,7 @@ pub fn check_count(records: usize) -> Result<(), Response> {
     }
 }
 
-/// A body as JSON, and the charge for that.
+/// Parses a body as JSON, and returns it with its memory charge.
 pub async fn parse_json(body: &[u8]) -> Result<(Json, Option<Share>), Response> {
     let bytes = limits::parsed_bytes(body);
     let memory = if bytes > account::FREE_BYTES { Some(account::wait_for(bytes).await?) } else { None };

@@ -1,4 +1,5 @@
-//! A reader's position, as `TAG.0:15,1:20`. The tag identifies the topic, which may have been recreated; it can be omitted.
+//! A reader's position, as `TAG.0:15,1:20`. The tag identifies the topic, which may have been recreated; it
+//! can be omitted.
 
 use std::collections::BTreeMap;
 

@@ -17,7 +17,7 @@ pub fn partition_number(text: &str) -> Result<i32, Response> {
     text.parse().map_err(|_| Response::coded(40402, "a partition must be an integer"))
 }
 
-/// Answers a GET request. The cluster id in `path` has been checked.
+/// Handles a GET request. The cluster id in `path` has already been checked.
 pub async fn describe(context: &Context, path: &[&str]) -> Result<Value, Response> {
     let cluster = |id: &str| json!({ "kind": "KafkaCluster", "cluster_id": id });
     let topics = async || {

@@ -1,10 +1,10 @@
 //! Records over HTTP, documented in `docs/http-records.md`.
 //!
-//! - `producer`: batches records across requests; `context`: what handlers share;
-//! - `cursor`, `reader`: positions, and reading from them;
-//! - `plain_produce`, `plain_consume`: the plain form;
-//! - `v2_body`, `v2`, `v3`, `metadata`: Confluent's forms;
-//! - `routes`: from a path to its handler.
+//! - `producer`: batches records across requests; `context`: state shared by the handlers;
+//! - `cursor`, `reader`: read positions, and reading from them;
+//! - `plain_produce`, `plain_consume`: the native API under `/v1/`;
+//! - `v2_body`, `v2`, `v3`, `metadata`: Confluent's REST Proxy APIs;
+//! - `routes`: request routing.
 
 mod context;
 mod cursor;

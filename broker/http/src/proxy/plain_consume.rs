@@ -52,8 +52,9 @@ pub fn wants_events(request: &Request) -> bool {
         && request.header(header::ACCEPT).is_some_and(|types| types.contains(EVENT_STREAM))
 }
 
-/// A transient error as a stream. `EventSource` reconnects when a stream ends, but gives up after any status other than 200.
-/// Each stream starts with an empty event id, so the client would lose its cursor unless `last_event_id` is repeated.
+/// A transient error as a stream. `EventSource` reconnects when a stream ends, but gives up after any status
+/// other than 200. Each stream starts with an empty event id, so the client would lose its cursor unless
+/// `last_event_id` is repeated.
 pub fn failed_stream(error: &Response, last_event_id: Option<&str>) -> Response {
     let id = last_event_id.map_or(String::new(), |id| format!("id: {id}\n"));
     Response::new(200, EVENT_STREAM, id + &error_event(error))
@@ -94,7 +95,7 @@ async fn next_events(reader: &mut Reader, request: &Request) -> Result<String, R
         }
         page => page?,
     };
-    // The cursor before the page's records, but after what it has skipped.
+    // The cursor before the page's records, but after any skipped offsets.
     let mut offsets = reader.offsets.clone();
     offsets.extend(page.records.iter().rev().map(|(partition, offset, _)| (*partition, *offset)));
     let mut text = match page.skipped {

@@ -78,7 +78,7 @@ fn template(query: &Query) -> Result<NewRecord, Response> {
     if timestamp.is_some_and(i64::is_negative) {
         return Err(Response::error(400, "timestamp must not be negative"));
     }
-    // The query has replaced bytes that are not UTF-8.
+    // Query parsing has replaced invalid UTF-8.
     if query.all("key").chain(query.all("header")).any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
         return Err(Response::error(400, "key and header must be UTF-8; the v3 API takes binary ones"));
     }

@@ -1,4 +1,5 @@
-//! An idempotent producer for each client and partition. Records that arrive while its batch is in flight form the next one.
+//! An idempotent producer for each client and partition. Records that arrive while its batch is in flight
+//! form the next one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -24,11 +25,11 @@ use crate::limits::{Share, account};
 use crate::state::Admin;
 
 const BATCH_BYTES: usize = 256 << 10;
-/// Each takes about 2 KiB.
+/// Each idle queue takes about 2 KiB.
 const IDLE_LANES_MAX: usize = 8192;
-/// A record, and its batch.
+/// The copies that are charged: the record and its batch.
 const COPIES: usize = 2;
-/// What a record's result takes while the response is built and sent.
+/// The memory of a record's result while the response is built and sent.
 const RESULT_BYTES: usize = 512;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -45,7 +46,8 @@ pub struct NewRecord {
 impl NewRecord {
     pub const OVERHEAD_BYTES: usize = 256;
 
-    /// Waits for the memory of `count` records and their results. `bytes` is what each takes apart from the request's body.
+    /// Reserves memory for `count` records and their results, waiting if necessary. `bytes` is the size of
+    /// each, excluding the request body.
     pub async fn reserve(count: usize, bytes: usize) -> Result<(), Response> {
         Ok(account::reserve(count * ((1 + COPIES) * bytes + RESULT_BYTES)).await?)
     }
@@ -59,7 +61,7 @@ impl NewRecord {
     }
 }
 
-/// The partition of a record, and its place there.
+/// The partition and offset of a produced record.
 pub type Delivery = Result<(i32, Appended), Response>;
 
 struct Pending {
@@ -70,7 +72,7 @@ struct Pending {
     _memory: Rc<Share>,
 }
 
-/// All that ACLs depend on, and the partition.
+/// Every input of ACL checks (node flag, principal names, address), then the topic id and partition.
 type LaneKey = (bool, Vec<String>, IpAddr, Uuid, i32);
 
 struct Lane {
@@ -94,7 +96,8 @@ pub fn check_partition(topic: &TopicImage, partition: i32) -> Result<i32, Respon
 }
 
 impl Producer {
-    /// Produces with `acks=all`. Records without key and partition stay together. After the outer error, none was produced.
+    /// Produces with `acks=all`. All records without a key or partition go to one partition. The outer error
+    /// means that no record was produced.
     pub async fn send(
         self: &Rc<Self>,
         admin: &'static Admin,
@@ -202,7 +205,7 @@ struct Sender {
     next: Option<BatchOptions>,
 }
 
-/// The status for a rejection that single records can cause.
+/// The HTTP status of an error that an individual record can cause.
 fn status_of_records(error: &ClientError) -> Option<u16> {
     match error.code()? {
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => Some(413),

@@ -45,7 +45,7 @@ pub struct Page {
     /// Offsets that retention has deleted before they were read.
     pub skipped: i64,
     bytes: usize,
-    /// Whether a partition has more.
+    /// Whether a partition has unread records.
     is_behind: bool,
     /// Whether the last round gave up on a fetch that was queued for [`FETCHES`].
     was_queued: bool,
@@ -53,7 +53,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// Ends the page before a record that there is no memory for. Only an empty page fails, so that the records before it can be read.
+    /// Ends the page before a record that exceeds a memory limit. Only an empty page fails, so that the
+    /// preceding records can be read.
     fn end_before(&mut self, position: std::fmt::Arguments<'_>, shortage: Shortage) -> Result<(), Response> {
         self.is_behind = true;
         match self.records.is_empty() {
@@ -86,7 +87,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// `resumed` replaces the start that the query gives.
+    /// `resume_cursor` overrides the start position in the query.
     pub async fn open(
         context: &Context,
         name: &str,
@@ -119,7 +120,8 @@ impl Reader {
         let mut reader =
             Reader { context: context.clone(), topic, offsets, query: query.clone(), limit, _slot: slot };
         let deadline = Instant::now() + UNAVAILABLE_TIMEOUT;
-        // A partition that a cursor omits starts at its earliest offset, so only the latest ones must be known now.
+        // A partition that a cursor omits starts at its earliest offset, so only the latest ones must be
+        // known now.
         while !matches!(spec, OffsetSpec::Earliest)
             && let Err(error) = reader.refresh(spec).await
         {
@@ -198,7 +200,8 @@ impl Reader {
         }
     }
 
-    /// Fetches from all leaders. It starts at a random partition, so that a busy one does not starve the others.
+    /// Fetches from all leaders. It starts at a random partition, so that a busy one does not starve the
+    /// others.
     async fn round(&mut self, page: &mut Page, wait: Duration) {
         let mut positions: Vec<(i32, i64)> = self.offsets.clone().into_iter().collect();
         positions.rotate_left(broker_runtime::random_bits() as usize % self.offsets.len());

@@ -1,4 +1,4 @@
-//! From a method and a path to a handler.
+//! Request routing of the HTTP proxy.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use crate::access::Port;
 use crate::guard;
 use crate::http::{Reply, Request, Response};
 
-/// Answers a request to the proxy's port.
+/// Handles a request to the proxy's port.
 pub async fn answer(proxy: Rc<Proxy>, request: Request) -> Reply {
     let (admin, path) = (proxy.admin, request.path.clone());
     let (path, wants_events) = (Request::segments(&path), plain_consume::wants_events(&request));

@@ -86,7 +86,7 @@ pub async fn produce(
     Ok(Response::json(&response))
 }
 
-/// Checks the rest of a body that has `records` records, and returns only what names the schemas.
+/// Validates the envelope of a body that has `records` records, and returns only its schema fields.
 async fn schema_fields(text: &[u8], records: usize) -> Result<Json, Response> {
     let (body, _memory) = parse_json(text).await?;
     check_count(body.get("records").and_then(Json::as_array).map_or(0, |_| records))?;

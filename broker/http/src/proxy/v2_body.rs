@@ -1,13 +1,16 @@
-//! Splits the body of a v2 produce request. Its records are parsed one by one, because parsed JSON takes many times the memory of its text.
+//! Splits the body of a v2 produce request. Its records are parsed one by one, because parsed JSON takes many
+//! times the memory of its text.
 
 use schemas::json::{Json, Scanner};
 
 use super::context::RECORDS_MAX;
 
-/// The body with an empty array `records`, and the texts of that array's elements, up to one more than the limit.
+/// Returns the body with an emptied `records` array, and the text of that array's elements, up to one more
+/// than the limit.
 pub fn split(body: &[u8]) -> (Vec<u8>, Vec<&[u8]>) {
     let (mut others, mut records, mut scanner) = (Vec::new(), Vec::new(), Scanner::default());
-    // Where the text that is in neither result begins, and the position after the last bracket or comma of the outer object.
+    // `start` is the first byte that is in neither result yet. `member_start` follows the last bracket or
+    // comma of the outer object.
     let (mut start, mut member_start) = (0, 0);
     let (mut depth, mut is_in_records) = (0, false);
     for (at, &byte) in body.iter().enumerate().filter(|(_, byte)| scanner.is_structural(**byte)) {
@@ -48,7 +51,7 @@ fn is_records_key(text: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// The records of a body that is valid in all its parts.
+    /// The records of a body; `None` if the envelope or any record is invalid.
     fn records(body: &[u8]) -> Option<Vec<Json>> {
         let (others, records) = split(body);
         let has_array = Json::parse(&others).ok()?.get("records").and_then(Json::as_array).is_some();

@@ -23,9 +23,9 @@ use crate::limits::account;
 use crate::schema_store::Operation;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The record and the response of an object, apart from its data.
+/// The memory overhead of an object's record and response, excluding its data.
 const OBJECT_BYTES: usize = 3 << 10;
-/// Objects that are produced together.
+/// The maximum number of objects that are produced together.
 const OBJECTS_MAX: usize = 1000;
 
 /// Finds the ends of the objects in a growing buffer.
@@ -79,12 +79,12 @@ pub async fn produce(
     let (context, cluster_id, topic) = (context.clone(), cluster_id.to_owned(), topic.to_owned());
     let (splitter, received) = (Splitter::default(), Received::new(&request.body));
     let mut upload = Upload { context, request, cluster_id, topic, splitter, received };
-    // The client of an ordinary request may read no response until it has sent all of it.
+    // A non-streaming client may not read the response until it has sent the whole request.
     if (account::FREE_BYTES..=body::BYTES_MAX).contains(&upload.request.body.known_length()) {
         let deadline = Instant::now() + body::TIMEOUT;
         while upload.received.read_chunk(&mut upload.request.body, deadline).await? {}
     }
-    // Reading before the response begins lets a client that waits for "100 Continue" go on.
+    // Reading before the response begins unblocks a client that waits for "100 Continue".
     let first = upload.next().await?.ok_or_else(|| Response::error(422, "the request has no records"))?;
     let rest = stream::unfold(Some(upload), |upload| async move {
         let mut upload = upload?;
@@ -117,7 +117,7 @@ fn check_fields(json: &Json, known: &[&str]) -> Result<(), Response> {
 }
 
 impl Upload {
-    /// Produces the objects that have arrived, and returns their responses.
+    /// Produces the complete objects received so far, and returns their responses.
     async fn next(&mut self) -> Result<Option<String>, Response> {
         let objects = self.read().await?;
         let Some(last) = objects.last() else { return Ok(None) };
@@ -147,7 +147,7 @@ impl Upload {
         Ok(Some(outcomes.into_iter().map(complete).map(line).collect()))
     }
 
-    /// Waits for complete objects. Returns none at the end of the body.
+    /// Waits for complete objects. Returns an empty list at the end of the body.
     async fn read(&mut self) -> Result<Vec<Range<usize>>, Response> {
         let mut deadline = Instant::now() + IDLE_TIMEOUT;
         loop {
@@ -288,7 +288,7 @@ impl Upload {
     }
 }
 
-/// In ms since the epoch, and as text.
+/// Returns the given time, or else the current one, in ms since the epoch and as RFC 3339 text.
 fn timestamp(given: Option<&Json>) -> Option<(i64, String)> {
     let ms = match given {
         Some(text) => {

@@ -1,4 +1,4 @@
-//! What all handlers of the registry have.
+//! The request context that all registry handlers share.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ impl Call<'_> {
         subject::qualify(name, self.context)
     }
 
-    /// The subject that a name stands for. An alias grants nothing, and is followed only for a caller that may see it.
+    /// Resolves a name to its subject. An alias grants no access, and is followed only for a caller that may
+    /// describe it.
     pub fn subject(&self, name: &str) -> String {
         let subject = self.qualify(name);
         if self.caller.sees_subject(&subject) {
@@ -69,13 +70,13 @@ impl Call<'_> {
         Ok(found?)
     }
 
-    /// The parameters `offset` and `limit`. A negative limit means none.
+    /// The parameters `offset` and `limit`. A negative limit means unlimited.
     pub fn window(&self) -> Result<(usize, usize), Response> {
         let limit = self.query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok());
         Ok((self.query.number("offset")?.unwrap_or(0), limit.unwrap_or(usize::MAX)))
     }
 
-    /// The requested part of a sorted list, without repetitions.
+    /// Deduplicates a sorted list and returns the requested page.
     pub fn page(&self, mut items: Vec<Value>) -> Outcome {
         let (offset, limit) = self.window()?;
         items.dedup();

@@ -65,14 +65,15 @@ impl Call<'_> {
         }
     }
 
-    /// An alias redirects the validation and the registrations of other clients, so it needs the permissions to read and write its target.
+    /// An alias redirects the validation and the registrations of other clients, so it needs the permissions
+    /// to read and write its target.
     fn require_alias(&self, scope: &str, alias: &str) -> Result<(), Response> {
         let target = subject::qualify(alias, subject::context_of(scope));
         self.require(Operation::Describe, &target)?;
         self.require(Operation::Write, &target)
     }
 
-    /// Without a body, it deletes the config and returns it.
+    /// Updates the config. Without a body, deletes it and returns the previous one.
     pub(super) async fn set_config(&self, scope: &str, body: Option<&Value>) -> Outcome {
         self.require_settings(scope)?;
         if let Some(alias) = body.and_then(|body| body["alias"].as_str()).filter(|alias| !alias.is_empty()) {
@@ -91,7 +92,7 @@ impl Call<'_> {
         .await
     }
 
-    /// Without a body, it deletes the mode and returns it.
+    /// Sets the mode. Without a body, deletes it and returns the previous one.
     pub(super) async fn set_mode(&self, scope: &str, body: Option<&Value>) -> Outcome {
         self.require_settings(scope)?;
         let mode = body.map(|body| Mode::parse(body["mode"].as_str().unwrap_or_default())).transpose()?;
@@ -109,7 +110,8 @@ impl Call<'_> {
         .await
     }
 
-    /// The body is an array of exported records. They may concern any subject, so this needs the permission that could grant access to all.
+    /// The body is an array of exported records. They may concern any subject, so this needs the permission
+    /// that could grant access to all.
     pub(super) async fn import(&self, body: &Value) -> Outcome {
         self.caller.require_on_cluster(Operation::Alter)?;
         let invalid = || Code::InvalidSchema.because("Expected an array of exported records");

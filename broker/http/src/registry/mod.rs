@@ -1,8 +1,9 @@
 //! Confluent's Schema Registry API, documented in `docs/schema-registry-api.md`.
 //!
 //! - `call`: a request's caller, context and parameters; `routes`: its handler;
-//! - `reads`, `registration`, `changes`: the handlers; `strict_clients`: their responses for old Java clients;
-//! - `validation`: checks produced batches; `service`: takes requests from the port and from the shards.
+//! - `reads`, `registration`, `changes`: the handlers; `strict_clients`: their responses for old Java
+//!   clients;
+//! - `validation`: checks produced batches; `service`: receives requests from the port and from the shards.
 
 mod call;
 mod changes;

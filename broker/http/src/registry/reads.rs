@@ -16,7 +16,7 @@ use crate::schema_store::{Freshness, Operation};
 
 /// As in Confluent's registry.
 const SCHEMAS_MAX: usize = 1000;
-/// A list of versions that take more memory is streamed.
+/// A list of versions that use at least this much memory is streamed.
 const STREAM_BYTES_MIN: usize = 256 << 10;
 const PIECE_BYTES: usize = 1 << 10;
 
@@ -52,12 +52,13 @@ fn split<T>(owner: T, text: fn(&T) -> &str) -> impl Iterator<Item = String> {
 }
 
 impl Call<'_> {
-    /// A version, with its schema in the requested `format`.
+    /// Renders a version, with its schema in the requested `format`.
     pub(super) async fn show(&self, version: &Version) -> Outcome {
         self.show_as(version, self.query.get("format")).await
     }
 
-    /// The response to a registration. Clients cache its schema in place of their own, so a descriptor gets a descriptor.
+    /// The response to a registration. Clients cache its schema in place of their own, so a descriptor gets a
+    /// descriptor.
     pub(super) async fn show_registered(&self, version: &Version, body: &Value) -> Outcome {
         let is_descriptor = |text: &str| !text.is_empty() && version.schema.format.is_descriptor(text);
         let default = body["schema"].as_str().is_some_and(is_descriptor).then_some("serialized");
@@ -93,7 +94,7 @@ impl Call<'_> {
         Ok(json)
     }
 
-    /// `list` is `subjects`, `versions` or `ids`.
+    /// Lists the uses of a schema. `list` is `subjects`, `versions` or `ids`.
     pub(super) async fn uses_of(&self, id: SchemaId, list: &str) -> Outcome {
         let (store, subject) = (&self.admin.schemas, self.named_subject());
         store.sync(Freshness::Current).await?;
@@ -147,7 +148,8 @@ impl Call<'_> {
                 Response::json(&shown.iter().map(|version| version.to_json()).collect::<Value>()).into()
             );
         }
-        // A reader holds a copy of one version's other fields. Once the status is sent, a charge must not fail.
+        // A reader holds a copy of one version's other fields. Once the status is sent, a charge must not
+        // fail.
         let largest = shown.iter().map(|version| version.memory_bytes() - version.schema.text.len()).max();
         let memory = account::take(largest.filter(|bytes| *bytes > account::FREE_BYTES).unwrap_or(0))?;
         let element = move |(index, version)| {

@@ -19,10 +19,10 @@ use crate::http::Response;
 use crate::limits::account;
 use crate::schema_store::Inspection;
 
-/// How often a registration starts over because its subject has changed.
+/// The maximum number of attempts to register while the subject changes concurrently.
 const ATTEMPTS: usize = 100;
 
-/// All of the state that the checks of a registration depend on.
+/// A snapshot of all the state that the checks of a registration depend on.
 struct Basis {
     live: Vec<Arc<Version>>,
     /// The highest version number, which may be soft-deleted; 0 if there is none.
@@ -132,7 +132,7 @@ impl Call<'_> {
         }
     }
 
-    /// The latest of `versions` with the same text, or else another spelling of it.
+    /// The latest of `versions` with the same text, or else with an equivalent one.
     async fn equivalent(
         &self,
         versions: &[Arc<Version>],
@@ -157,12 +157,14 @@ impl Call<'_> {
         if let Some(version) = with_text(&inspection.text) {
             return Ok(Some(version));
         }
-        // Java's serializers move maps before nested messages, which changes their positions only as protoc counts them.
+        // Java's serializers move maps before nested messages, which changes their positions only as protoc
+        // counts them.
         let parts_min = if is_lookup { 1 } else { 2 + usize::from(basis.source.is_descriptor()) };
         self.closest(&candidates, basis, parts_min).await
     }
 
-    /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity) with the request, and at least `parts_min`.
+    /// The first of the versions that share the most parts of their [identity](schemas::Parsed::identity)
+    /// with the request, and at least `parts_min`.
     async fn closest(
         &self,
         versions: &[&Arc<Version>],
@@ -183,11 +185,12 @@ impl Call<'_> {
         Ok(closest)
     }
 
-    /// The spelling of a checked schema that has an id in the subject's context, or else the schema itself.
+    /// An equivalent form of a checked schema that already has an id in the subject's context, or else the
+    /// schema itself.
     async fn known_spelling(&self, subject: &str, schema: &Schema, basis: &Basis) -> Result<Schema, Error> {
         let store = &self.admin.schemas;
         let known = store.read(|state| state.possible_spellings(subject::context_of(subject), schema));
-        // An imported text may have comments, which the caller has not shown that it knows.
+        // An imported text may contain comments that the caller did not submit and must not see.
         let may_see = |version: &&Arc<Version>| {
             let Schema { format, text, .. } = &version.schema;
             *format == Format::Json
@@ -212,7 +215,8 @@ impl Call<'_> {
         }
     }
 
-    /// The problems with the newest version that has any. `only` replaces the versions that the level selects.
+    /// The compatibility problems with the newest incompatible version. `only` overrides the versions that
+    /// the level selects.
     async fn problems(
         &self,
         basis: &Basis,
@@ -307,7 +311,8 @@ impl Call<'_> {
         async move {
             subject::check(subject)?;
             let wanted = Placement::from_json(body)?;
-            // Protobuf serializers register every import, including shared ones that their user may only read.
+            // Protobuf serializers register every import, including shared ones that their user may only
+            // read.
             if !self.caller.may(
                 Operation::Write,
                 coord::security::ResourceType::Topic,
@@ -385,7 +390,7 @@ impl Call<'_> {
         }
         let schema = Schema { text: self.valid_text(basis).await?, ..basis.complete(schema) };
         check_size(&schema)?;
-        // A descriptor can say what no text can.
+        // A descriptor can express schemas that have no valid text form, so parse the generated text too.
         if schema.format == Format::Protobuf {
             self.admin
                 .schemas

@@ -1,4 +1,4 @@
-//! From a method and a path to a handler.
+//! Request routing of the schema registry.
 
 use coord::security::{Operation, ResourceType};
 use hyper::Method;
@@ -40,7 +40,7 @@ pub fn boxed_route<'a>(
     Box::pin(route(admin, caller, request, path))
 }
 
-/// Answers a request whose path within the registry is `path`.
+/// Handles a request whose path within the registry is `path`.
 pub async fn route(
     admin: &Admin,
     caller: &Caller,
@@ -107,7 +107,8 @@ pub async fn route(
     }))
 }
 
-/// Rejects a request before its body is read, if no body could be allowed. The handlers make the exact checks.
+/// Rejects a request before its body is read, if no body could be allowed. The handlers make the exact
+/// checks.
 fn authorize(call: Call<'_>, method: &str, path: &[&str]) -> Result<(), Response> {
     match (method, path) {
         ("POST", ["subjects", name, rest @ ..] | ["compatibility", "subjects", name, rest @ ..]) => {

@@ -1,4 +1,4 @@
-//! Takes the registry's requests from its port and from the shards.
+//! The registry's entry points: requests from its port, and jobs from the shards.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Answers a request to the registry's port.
+/// Handles a request to the registry's port.
 pub async fn answer(admin: &Admin, mut request: Request) -> Reply {
     let mut reply = match guard::admit(admin, &request, Port::Registry).await {
         Ok(caller) => answer_as(admin, &caller, &mut request).await,
@@ -68,7 +68,7 @@ async fn answer_call(admin: &Admin, call: RegistryCall) -> Result<Response, Resp
     Ok(Response { body: account::settle(response.body)?, ..response })
 }
 
-/// Does the jobs of the shards, if this thread has them.
+/// Runs the shards' jobs, if this thread owns their queue.
 pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
     let Some(mut jobs) = jobs else { return };
     while let Some(job) = jobs.recv().await {
@@ -93,7 +93,7 @@ pub async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJobs>) {
     }
 }
 
-/// Follows the log, so that this node can serve every id while it has no leader.
+/// Follows the log, so that this node can serve every id while the log has no leader.
 pub async fn keep_current(admin: &Admin) {
     while !admin.is_ready() {
         tokio::time::sleep(READY_CHECK_INTERVAL).await;

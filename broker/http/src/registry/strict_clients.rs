@@ -1,4 +1,5 @@
-//! Limits responses to the fields of Confluent's registry 7 for its Java clients. Up to 6.1.1, they fail on a field that they do not know.
+//! Restricts responses for Java clients to the fields of Confluent Schema Registry 7. Clients up to 6.1.1
+//! fail on unknown fields.
 
 use hyper::header;
 use schemas::json::Scanner;
@@ -19,7 +20,8 @@ pub(super) fn is_strict(request: &Request) -> bool {
         && !request.header(ACCEPTS_UNKNOWN).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Removes the fields that the sender of `request` may not know. A streamed list has no body here, and applies [`OF_VERSION`] itself.
+/// Removes the fields that the sender of `request` may not support. A streamed list has no body here, and
+/// applies [`VERSION_FIELDS`] itself.
 pub(super) fn adapt(request: &Request, response: Response) -> Response {
     if response.status != 200 || !is_strict(request) {
         return response;
@@ -44,7 +46,8 @@ fn has_any(object: &[u8], fields: &[&str]) -> bool {
     !with_only(object, fields).starts_with(b"{}")
 }
 
-/// Filters the members of an object, or of each object in an array. The JSON has no whitespace, and is not parsed because it can be large.
+/// Filters the members of an object, or of each object in an array. The JSON has no whitespace, and is not
+/// parsed because it can be large.
 pub(super) fn with_only(json: &[u8], fields: &[&str]) -> Vec<u8> {
     let is_kept = |member: &[u8]| {
         let name = member.split(|byte| *byte == b'"').nth(1).unwrap_or_default();

@@ -21,7 +21,7 @@ struct Validator<'a> {
     store: &'a SchemaStore,
     check: &'a BatchCheck,
     enforces_acls: bool,
-    /// The syncs that a rejection still has to wait for.
+    /// The syncs that remain to be tried before an id is rejected.
     syncs: std::array::IntoIter<Freshness, 2>,
 }
 
@@ -34,7 +34,7 @@ pub fn overloaded(shortage: Shortage) -> AppendFailure {
 }
 
 pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailure> {
-    // The one error after which all clients simply send again.
+    // The only error that every client simply retries.
     let retriable = |error: Error| AppendFailure::explained(ErrorCode::NOT_ENOUGH_REPLICAS, error);
     admin.schemas.sync(Freshness::Recent).await.map_err(retriable)?;
     let batch = BatchView::parse(&check.records)?;
@@ -67,7 +67,7 @@ pub async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), AppendFailur
 }
 
 impl Validator<'_> {
-    /// What is wrong with each record. An error is transient.
+    /// Returns the validation failure of each record, if any. An `Err` is transient.
     async fn problems(&mut self, records: &[Record<'_>]) -> Result<Vec<Option<String>>, Error> {
         let mut problems = vec![None; records.len()];
         for (part, strategy) in Part::BOTH.into_iter().zip(self.check.validation.strategies) {
@@ -120,7 +120,8 @@ impl Validator<'_> {
         Ok(outputs.into_iter().map(|output| Some(problem(output.err()?.to_string()))).collect())
     }
 
-    /// Whether every producer of the topic may read a schema. Aliases and name strategies also lead to subjects with other ACLs.
+    /// Whether every producer of the topic may read a schema. Aliases and name strategies also lead to
+    /// subjects with other ACLs.
     fn is_visible(&self, version: &Version) -> bool {
         let is_own = |subject: &str| subject::topic_of(subject) == &*self.check.topic;
         !self.enforces_acls
@@ -144,7 +145,7 @@ impl Validator<'_> {
         id: SchemaId,
     ) -> Result<Arc<Version>, Error> {
         let mut scopes = vec![self.resolved(&part.subject(&self.check.topic))];
-        // The subject depends on the schema here, so it cannot tell the context.
+        // With these strategies the subject depends on the schema, so it does not determine the context.
         if strategy != SubjectStrategy::Topic {
             self.store.read(|state| scopes.extend(state.contexts().map(|(_, prefix)| prefix.to_owned())));
         }
@@ -200,7 +201,8 @@ impl Validator<'_> {
     }
 }
 
-/// The result of the first scope that has one. Otherwise a transient error, which leaves that open, or the error of the first scope.
+/// Returns the first successful result. Otherwise returns a transient error, because that scope might have
+/// succeeded, or else the error of the first scope.
 async fn first_found<T>(scopes: &[String], find: impl AsyncFn(&str) -> Result<T, Error>) -> Result<T, Error> {
     let mut failure = None;
     for scope in scopes {

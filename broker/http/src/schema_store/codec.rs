@@ -14,7 +14,7 @@ use super::store::{Freshness, SchemaStore};
 use crate::access::Caller;
 use crate::limits::{self, account};
 
-/// The inputs of one job, unless a single one is larger. It keeps ordinary jobs far from the workers' limits.
+/// The input size at which a job is closed. It keeps ordinary jobs far below the workers' limits.
 const JOB_BYTES: usize = 256 << 10;
 const DECODED_AT_ONCE: usize = 512;
 
@@ -46,7 +46,7 @@ pub fn group_by_id(records: &[Record<'_>], part: Part) -> BTreeMap<Option<Schema
 }
 
 impl SchemaStore {
-    /// The versions with an id in the copy as it is. `subject` selects the context.
+    /// The versions with this id in the local copy, without syncing. `subject` selects the context.
     pub fn versions(&self, id: SchemaId, subject: &str) -> Vec<Arc<Version>> {
         self.read(|state| match id {
             SchemaId::Number(id) => state.with_id(state.context_for(subject, id), id).cloned().collect(),
@@ -131,7 +131,7 @@ impl SchemaStore {
         .map_err(Invalid::new)?)
     }
 
-    /// Runs an operation on each of some payloads.
+    /// Runs an operation on each input.
     pub fn run_each<'a>(
         &'a self,
         operation: Operation,
@@ -167,7 +167,7 @@ impl SchemaStore {
         .boxed_local()
     }
 
-    /// Encodes JSON texts, by one of the operations that do so.
+    /// Encodes JSON texts. `operation` is `Encode` or `EncodeStandard`.
     pub async fn encode(
         &self,
         version: &Version,
@@ -178,7 +178,8 @@ impl SchemaStore {
         Ok(payloads.into_iter().map(|payload| Ok(SchemaId::frame(version.id, &payload?))).collect())
     }
 
-    /// Decodes the keys and values that have a schema id, for as many of the first records as fit into memory: at least one.
+    /// Decodes the keys and values that have a schema id, for a non-empty prefix of `records` that fits into
+    /// memory.
     pub async fn decode_some(
         &self,
         caller: &Caller,

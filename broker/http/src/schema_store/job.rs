@@ -13,15 +13,15 @@ use schemas::Invalid;
 use schemas::registry::Fingerprint;
 use serde::{Deserialize, Serialize};
 
-/// The CPU time after which a worker ends. Unoptimized code needs longer.
+/// The CPU time per job after which a worker is killed. Unoptimized code needs longer.
 pub const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 6 } else { 3 });
 /// A worker's limit for its heap.
 pub const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
-/// What a worker does with a schema and each input.
+/// The operation that a worker applies to a schema and each input.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Operation {
-    /// Yields an `Inspection` as JSON. The argument says whether to normalize the text.
+    /// Yields an `Inspection` as JSON. The argument is whether to normalize the text.
     Inspect(bool),
     /// See `Parsed::serialized`.
     Serialize,
@@ -33,7 +33,7 @@ pub enum Operation {
     Decode,
     /// Checks a record against the schema.
     Validate,
-    /// With the name of a Protobuf message.
+    /// Encodes JSON as a record. The argument optionally names a Protobuf message.
     Encode(Option<String>),
     /// For Confluent's routes: see `Parsed::encode_standard`.
     EncodeStandard,

@@ -72,12 +72,13 @@ impl Pool {
         self.idle.lock().expect("a panic ends the process")
     }
 
-    /// Ends the workers that have not been used recently.
+    /// Terminates the workers that have not been used recently.
     pub fn expire(&self) {
         self.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
     }
 
-    /// One output for each input. The outer error is transient, or says that the inputs are too large for one job.
+    /// Returns one output for each input. The outer error is transient, or means that the inputs are too
+    /// large for one job.
     pub async fn run(
         &self,
         operation: &Operation,
@@ -117,7 +118,7 @@ impl Pool {
                 Some(libc::SIGPROF) => format!("it takes more than {} s of CPU time", CPU_TIME_MAX.as_secs()),
                 // Earlier jobs may have used up its memory.
                 _ if !is_new => continue,
-                // The caller retries with fewer records, so that one of them does not spoil the others.
+                // The caller retries with fewer records, so that one of them does not fail the others.
                 Some(libc::SIGABRT | libc::SIGSEGV) if is_decode && inputs > 1 => {
                     return Err(Code::TooLarge.because("The records together need too much memory"));
                 }

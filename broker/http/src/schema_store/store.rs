@@ -37,9 +37,9 @@ const UNPOISONED: &str = "a panic ends the process";
 /// How current the copy must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// A second old, or older while the log has no leader.
+    /// At most a second old, unless the log has no leader.
     Recent,
-    /// It has all that is committed. The other replicas or the metadata quorum have confirmed the leader.
+    /// Includes everything committed. The other replicas or the metadata quorum have confirmed the leader.
     Current,
     /// A write has also proven that the leader has not been replaced.
     Proven,
@@ -49,7 +49,7 @@ enum Exchanged {
     Appended,
     CaughtUp,
     Behind,
-    /// The records may be committed all the same.
+    /// The records may still have been committed.
     Failed,
 }
 
@@ -102,12 +102,12 @@ impl SchemaStore {
         self.replica.read().expect(UNPOISONED)
     }
 
-    /// Reads the copy as it is.
+    /// Reads the local copy without syncing.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
         read(&self.replica().state)
     }
 
-    /// Ends idle workers.
+    /// Terminates idle workers.
     pub fn expire(&self) {
         self.schema_workers.expire();
         self.record_workers.expire();
@@ -132,7 +132,8 @@ impl SchemaStore {
         .boxed_local()
     }
 
-    /// Makes the copy current. While reads fail, it succeeds as soon as `is_enough` holds for the copy as it is.
+    /// Makes the copy current. While reads of the log are failing, succeeds as soon as the stale copy
+    /// satisfies `is_enough`.
     pub async fn sync_or(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
         let may_stop = || self.replica().is_loaded() && is_enough();
         let mut synced = self.sync(Freshness::Current);
@@ -159,7 +160,7 @@ impl SchemaStore {
         is_due
     }
 
-    /// Callers that wait together share one request.
+    /// Concurrent callers share one request.
     async fn catch_up(&self, freshness: Freshness) -> Result<(), Error> {
         let asked_at = Some(Instant::now());
         self.follow(freshness).await?;
@@ -176,10 +177,11 @@ impl SchemaStore {
         Ok(())
     }
 
-    /// Reads all that is committed by now.
+    /// Reads everything that was committed before this call.
     async fn follow(&self, freshness: Freshness) -> Result<(), Error> {
         let asked_at = Some(Instant::now());
-        // All callers that a read satisfies wake at once. Passing the lock along would take each an iteration of the event loop.
+        // All callers that a read satisfies wake together. Handing the lock on would cost one event loop
+        // iteration per caller.
         let mut current_at = self.current_at.subscribe();
         let is_current = pin!(current_at.wait_for(|at| *at >= asked_at).map(drop));
         let Either::Right((_reading, _)) = select(is_current, pin!(self.reading.lock())).await else {
@@ -204,7 +206,8 @@ impl SchemaStore {
         Ok(())
     }
 
-    /// Commits the records of a decision, which is repeated if another node has written first. The copy must be current.
+    /// Commits the records of a decision, which is retried if another node has written first. The copy must
+    /// be current.
     pub fn write<'a>(&'a self, decide: &'a mut Decision<'a>) -> LocalBoxFuture<'a, Result<(), Error>> {
         let timed_out =
             |_| Err(self.unavailable(Code::Timeout, "The change timed out, and may still take effect"));
@@ -216,13 +219,13 @@ impl SchemaStore {
     async fn commit(&self, decide: &mut Decision<'_>) -> Result<(), Error> {
         let mut proven_at = match self.proven_at.try_lock() {
             Ok(proven_at) => proven_at,
-            // What changes nothing does not wait behind a write that cannot be committed.
+            // A no-op change does not wait behind a write that cannot be committed.
             Err(_) if self.read(&mut *decide)?.is_empty() => return Ok(()),
             Err(_) => self.proven_at.lock().await,
         };
         let mut is_in_doubt = false;
         loop {
-            // One guard, so that the request names the offset of the state that was decided on.
+            // Holds one guard, so that the request has the offset of the state that the decision used.
             let request = {
                 let replica = self.replica();
                 match decide(&replica.state).and_then(|records| self.within_limit(&replica.state, records)) {
@@ -239,7 +242,7 @@ impl SchemaStore {
         }
     }
 
-    /// One attempt. The copy is current afterwards.
+    /// Makes one append attempt. The copy is current afterward.
     async fn append(
         &self,
         proven_at: &mut Option<Instant>,
@@ -321,7 +324,7 @@ impl SchemaStore {
         if response.is_appended {
             return Ok(Exchanged::Appended);
         }
-        // It is another node's turn.
+        // The leader is holding the next append for another node.
         if is_write && response.batches.is_empty() {
             sleep(TURN_BACKOFF).await;
         }
@@ -332,7 +335,8 @@ impl SchemaStore {
         self.shards.call(CONTROLLER_SHARD, move |shard| exchange_schema_log(shard, request)).await
     }
 
-    /// False if a concurrent read or append has moved the copy since the request.
+    /// Applies a response. Returns false if a concurrent read or append has advanced the copy since the
+    /// request.
     fn apply(&self, from: Position, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
         let mut replica = self.replica.write().expect(UNPOISONED);
         let is_next = replica.position() == from;
@@ -342,7 +346,8 @@ impl SchemaStore {
         Ok(is_next)
     }
 
-    /// The leader cannot tell whether anything after `position` is committed. The ids before it can be served.
+    /// Marks the copy as loaded when the leader cannot determine whether anything after `position` is
+    /// committed. Earlier ids can be served.
     fn loaded_up_to(&self, position: Position) {
         let mut replica = self.replica.write().expect(UNPOISONED);
         if replica.position() == position {

@@ -1,4 +1,5 @@
-//! A process that parses schemas and records. A panic, a stack overflow or an exceeded limit ends only this process.
+//! A process that parses schemas and records. A panic, a stack overflow or an exceeded limit ends only this
+//! process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +10,7 @@ use schemas::{Invalid, Parsed, RECORD_BYTES_MAX};
 
 use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Output};
 
-/// Bytes of sources. A parsed schema takes many times that.
+/// The cache limit, in bytes of schema source. A parsed schema takes many times that.
 const CACHE_BYTES: usize = 1 << 20;
 const CACHE_ENTRY_BYTES: usize = 8 << 10;
 pub(super) const OUTPUT_BYTES_MAX: usize = 2 * RECORD_BYTES_MAX;
@@ -35,7 +36,8 @@ impl Cache {
     }
 }
 
-/// Serves the jobs on standard input until it is closed. A job's outputs end early once they exceed their limit.
+/// Serves the jobs on standard input until it is closed. A job's outputs end early once they exceed their
+/// limit.
 pub fn run_schema_worker() -> io::Result<()> {
     confine();
     let (mut input, mut cache) = (io::stdin().lock(), Cache::default());
@@ -76,7 +78,7 @@ fn perform(operation: &Operation, schema: &Parsed, input: &[u8], cache: &mut Cac
 }
 
 fn confine() {
-    // If memory runs out, the kernel should end this process, not the broker.
+    // If memory runs out, the kernel should kill this process, not the broker.
     drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
     let limit = libc::rlimit { rlim_cur: MEMORY_BYTES_MAX, rlim_max: MEMORY_BYTES_MAX };
     // SAFETY: the pointers are to a valid rlimit and a C string, which the kernel only reads.

@@ -35,7 +35,7 @@ pub struct Admin {
     pub lag_history: LagHistory,
     /// The host names of this node, in lower case.
     pub(crate) own_names: Vec<String>,
-    /// What the shards share with the HTTP threads.
+    /// The state that the shards share with the HTTP threads.
     pub link: Arc<HttpLink>,
     /// Checks credentials, and keeps sessions.
     pub logins: Logins,
@@ -83,7 +83,7 @@ impl Admin {
         }
     }
 
-    /// A topic's metadata, whatever the caller's permissions.
+    /// A topic's metadata, without an authorization check.
     pub(crate) async fn topic(&self, name: &str) -> Option<Arc<coord::metadata::TopicImage>> {
         let (version, wanted) = (self.link.policy_version(), name.to_owned());
         if let Some(known) = self.recent_topics.get(version, name) {

@@ -15,7 +15,7 @@ const MOVED: [(&str, &str); 11] = [
     ("storage::log", "storage::partition"),
 ];
 
-/// The filter, in which each directive for an old name is followed by one for the current name.
+/// Returns the filter with each directive for an old name followed by one for the current name.
 pub fn resolved(filter: &str) -> String {
     let mut resolved = String::with_capacity(filter.len());
     for directive in filter.split(',') {

@@ -1,4 +1,5 @@
-//! The message and the fields of a line in the text format. Control characters are escaped here, so callers can log any text.
+//! The message and the fields of a line in the text format. Control characters are escaped here, so callers
+//! can log any text.
 
 use std::fmt::{self, Debug};
 
@@ -25,7 +26,7 @@ impl Visit for EscapingVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "message" => self.0.record_str(field, &printable(value)),
-            // Quotes and escapes it.
+            // The default visitor quotes and escapes other strings.
             _ => self.0.record_str(field, value),
         }
     }

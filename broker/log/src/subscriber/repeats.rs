@@ -1,8 +1,9 @@
-//! Lines that repeat are counted instead of written. Whoever can cause a line can mostly cause it again and again, and the log often lies on the disk that
-//! has the data.
+//! Suppression of repeated log lines. A client that can cause a line can usually cause it repeatedly, and the
+//! log often shares a disk with the data.
 //!
-//! Of each place in the code that logs, a [`WINDOW`] has each text once and at most [`TEXTS_MAX`] different ones. When it is over, one line says how many were left
-//! out. Debug and trace lines are written as they come: somebody has asked for them. So are the changes in the audit log.
+//! Within a [`WINDOW`], each call site writes each distinct line once, and at most [`DISTINCT_LINES_MAX`] of
+//! them. When the window ends, a summary reports how many lines were suppressed. Debug and trace lines are
+//! exempt, because they were enabled explicitly. So are changes in the audit log.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
@@ -18,52 +19,50 @@ use tracing_subscriber::layer::Context;
 
 const LOGGER: &str = "broker::process::logging::repeats";
 
-/// For so long a line is not written again.
+/// The period during which duplicates of a line are suppressed.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Lines of one place in the code that are written in a window.
+/// The maximum number of lines per call site and window.
 const TEXTS_MAX: usize = 100;
 
-/// The lines of late, by the place in the code that they come from; none as long as all are written.
+/// Recent lines by call site. The map is `None` while suppression is disabled.
 #[derive(Debug, Default)]
 pub struct Repeats {
     places: Mutex<Option<HashMap<Identifier, Place>>>,
 }
 
-/// What one place in the code has logged in its window.
+/// The current window of one call site.
 #[derive(Debug)]
 struct Place {
     since: Instant,
-    /// Hashes of the texts that were written.
+    /// Hashes of the lines that were written.
     written: Vec<u64>,
     left_out: LeftOut,
 }
 
-/// Lines that were counted instead of written.
+/// A summary of the suppressed lines of one call site.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
-    /// How grave they are.
     pub level: Level,
-    /// The module that they come from.
     pub logger: &'static str,
-    /// What they say, without their fields.
+    /// The message of the window's first line, without its fields.
     pub message: String,
-    /// How many.
+    /// The number of suppressed lines.
     pub lines: u64,
 }
 
 impl Repeats {
-    /// Counts from now on; until then, as when a broker starts and says what it finds, every line is written.
+    /// Enables suppression. Until then, as during startup, every line is written.
     pub fn begin(&self) {
         self.lock().get_or_insert_default();
     }
 
-    /// Writes every line again. What is left to be said is returned.
+    /// Disables suppression and returns the pending summaries.
     pub fn end(&self) -> Vec<LeftOut> {
         let places = self.lock().take().unwrap_or_default();
         places.into_values().map(|place| place.left_out).filter(|left_out| left_out.lines > 0).collect()
     }
 
-    /// What was left out in the windows that are over.
+    /// Removes the expired windows and returns their summaries.
     pub fn take(&self, now: Instant) -> Vec<LeftOut> {
         let mut told = Vec::new();
         if let Some(places) = &mut *self.lock() {
@@ -78,7 +77,7 @@ impl Repeats {
         told
     }
 
-    /// Whether the line is to be written.
+    /// Records the event and returns whether to write it.
     fn admits(&self, event: &Event<'_>, now: Instant) -> bool {
         let metadata = event.metadata();
         if *metadata.level() > Level::INFO || metadata.target() == LOGGER || metadata.name() == crate::CHANGE
@@ -108,7 +107,7 @@ impl Repeats {
     }
 }
 
-/// Writes what was left out.
+/// Logs one line for each summary.
 pub fn tell(left_out: Vec<LeftOut>) {
     for LeftOut { level, logger, message, lines } in left_out {
         let text = "suppressed repeated log lines";
@@ -119,7 +118,7 @@ pub fn tell(left_out: Vec<LeftOut>) {
     }
 }
 
-/// Has a subscriber leave lines out.
+/// The subscriber layer that drops repeated events.
 pub struct LeaveOut(pub Arc<Repeats>);
 
 impl<S: Subscriber> Layer<S> for LeaveOut {
@@ -128,7 +127,7 @@ impl<S: Subscriber> Layer<S> for LeaveOut {
     }
 }
 
-/// What an event says: its message, and a hash of all that it says.
+/// An event's message, and a hash of all its fields.
 #[derive(Default)]
 struct Text {
     message: String,
@@ -138,7 +137,7 @@ struct Text {
 impl Visit for Text {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         field.name().hash(&mut self.hash);
-        // Neither a hash nor a string fails to take text.
+        // Writes to a hasher or a string cannot fail.
         let _ = write!(Hashed(&mut self.hash), "{value:?}");
         if field.name() == "message" {
             let _ = write!(self.message, "{value:?}");
@@ -146,7 +145,7 @@ impl Visit for Text {
     }
 }
 
-/// Takes text into a hash.
+/// Adapts a hasher to `fmt::Write`.
 struct Hashed<'a>(&'a mut DefaultHasher);
 
 impl Write for Hashed<'_> {
@@ -191,12 +190,12 @@ mod tests {
         let refuse = |partition: usize| tracing::warn!(partition, "refused");
         tracing::subscriber::with_default(lines.with(LeaveOut(Arc::clone(&repeats))), || {
             (0..3).for_each(|_| refuse(1));
-            assert_eq!(written.take(), 3, "before it begins all are written");
+            assert_eq!(written.take(), 3, "nothing is suppressed before begin");
             repeats.begin();
             (0..1000).for_each(|_| refuse(1));
             assert_eq!(written.take(), 1);
             (0..1000).for_each(refuse);
-            assert_eq!(written.take(), TEXTS_MAX - 1, "different ones, up to a limit");
+            assert_eq!(written.take(), TEXTS_MAX - 1, "distinct lines, up to a limit");
             tracing::warn!("another place in the code");
             assert_eq!(written.take(), 1);
             (0..1000).for_each(|_| crate::audit_change!(status = 200, "changed"));
@@ -214,11 +213,11 @@ mod tests {
             assert_eq!(left_out, [expected]);
             tell(left_out);
             refuse(1);
-            assert_eq!(written.take(), 2, "what was left out, and the line anew");
+            assert_eq!(written.take(), 2, "the summary, and the first line of a new window");
             refuse(1);
             assert_eq!(repeats.end().len(), 1);
             refuse(1);
-            assert_eq!(written.take(), 1, "in the end all are written again");
+            assert_eq!(written.take(), 1, "nothing is suppressed after end");
         });
     }
 }

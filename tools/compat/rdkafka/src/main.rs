@@ -1,4 +1,6 @@
-//! What the crate rdkafka has to show. usage: suite DATA NULLS | write TOPIC COMPRESSION DATA | read TOPIC | agent
+//! Compatibility tests with the `rdkafka` crate.
+//!
+//! Usage: `suite DATA NULLS | write TOPIC COMPRESSION DATA | read TOPIC | agent`
 
 mod agent;
 mod client;
@@ -13,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
 const ALL: [(i32, Offset); 3] = [(0, Offset::Beginning), (1, Offset::Beginning), (2, Offset::Beginning)];
-/// Some time in 2023: the suite's topics keep everything.
+/// A timestamp in 2023. The suite's topics have unlimited retention, so the records do not expire.
 const SOME_TIME_MS: i64 = 1_700_000_000_000;
 
 fn main() {
@@ -146,7 +148,8 @@ impl Suite {
     fn from_latest(&self) {
         let topic = self.topic("latest", 1);
         self.client.produce(&topic, &vec![Row::new(0, SOME_TIME_MS, b"old"); 5], &[]).expect("written");
-        // Nobody tells when the reader has found the end, so there is something new until it has read one.
+        // There is no signal that the consumer has resolved the end offset, so keep producing until it has
+        // read a record.
         let read = std::thread::scope(|scope| {
             let reader = scope.spawn(|| self.client.consume(&topic, &[(0, Offset::End)], 1));
             while !reader.is_finished() {
@@ -190,7 +193,7 @@ impl Suite {
     fn topic(&self, suffix: &str, partitions: i32) -> String {
         let name = format!("{}-{suffix}", self.prefix);
         self.client.create_topic(&name, partitions, replication_factor()).expect("created");
-        // A partition that is not ready yet loses records with acks=0, and puts them out of order without idempotence.
+        // A partition that is not ready yet loses records with acks=0, and reorders them without idempotence.
         eventually("the topic is ready", || {
             (0..partitions).all(|p| self.client.watermarks(&name, p).is_ok())
         });
@@ -217,7 +220,7 @@ impl Suite {
 fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -4,7 +4,7 @@ use rdkafka::message::{Headers, Message};
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// One record; without an offset (-1) as long as it is not written.
+/// A record. Its offset is -1 until it has been produced.
 #[derive(Clone)]
 pub struct Row {
     pub partition: i32,
@@ -72,7 +72,7 @@ fn parse(line: &str) -> Row {
     }
 }
 
-/// The same rows with the offsets that an empty topic gives them, ordered by partition and offset.
+/// Returns the rows with the offsets that an empty topic would assign, sorted by partition and offset.
 pub fn expected(rows: &[Row]) -> Vec<Row> {
     let mut ends: HashMap<i32, i64> = HashMap::new();
     let mut out = rows.to_vec();

@@ -28,7 +28,7 @@ pub fn progress(group: Option<&GroupDescription>, committed: &CommittedOffsets) 
     assigned.chain(committed.iter().map(|(partition, it)| (partition.clone(), Some(it.offset)))).collect()
 }
 
-/// Without a committed offset, all records count.
+/// Computes the lag of each partition. Without a committed offset, it is measured from the log start offset.
 pub fn lags(mut progress: Progress, logs: &BTreeMap<TopicPartition, LogRange>) -> Lags {
     for (partition, offset) in &mut progress {
         *offset = logs.get(partition).map(|log| log.lag(offset.unwrap_or(log.start)));
@@ -45,7 +45,8 @@ pub fn is_complete(lags: &Lags) -> bool {
     lags.values().all(Option::is_some)
 }
 
-/// The lags of each group whose coordinator responds, by id. They are known for the topics of `view`.
+/// The lags of each group whose coordinator responds, by group id. Lag is only known for the topics in
+/// `view`.
 pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing]) -> BTreeMap<String, Lags> {
     let [consumer_ids, share_ids] = [false, true].map(|is_share| {
         let selected = groups.iter().filter(|group| group.is_share() == is_share);
@@ -73,7 +74,7 @@ pub async fn of_groups(client: &Client<'_>, view: &View, groups: &[&GroupListing
     consumers.into_iter().map(|(id, progress)| (id, lags(progress, &logs))).chain(shares).collect()
 }
 
-/// Samples the watched groups, and frees what has been idle. Never returns.
+/// Samples the watched groups and expires idle caches. Never returns.
 pub async fn run_sampler(admin: &Admin) {
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;

@@ -65,7 +65,7 @@ pub async fn describe(operator: Operator<'_>, request: &Request) -> Result<Respo
     let id = request.query.needed("id")?;
     let window = Window::of(&request.query)?;
     let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
-    // The coordinator does not look into the assignments of classic groups.
+    // The coordinator does not parse the assignments of classic groups, so they are filtered here.
     group.members.iter_mut().for_each(|member| member.assignment.retain(|topic, _| caller.sees_topic(topic)));
     let (total_lag, mut body) = match group.is_share() {
         true => share::details(operator, &group, window).await?,

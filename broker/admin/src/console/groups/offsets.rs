@@ -11,7 +11,7 @@ use broker_http::http::{Query, Request, Response};
 use broker_http::kafka;
 use broker_http::kafka::Operator;
 
-/// The most partitions in one preview.
+/// The maximum number of partitions in one preview.
 const MAX_PARTITIONS: usize = 10_000;
 
 fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
@@ -33,7 +33,8 @@ fn parse_target(query: &Query) -> Result<ResetTarget, Response> {
     }
 }
 
-/// `GET /v1/group/offsets?id=…&to=…`: previews a reset of `topic` or its `partition`, or of every partition with a committed offset
+/// `GET /v1/group/offsets?id=…&to=…`: previews a reset of `topic` or its `partition`, or of every partition
+/// with a committed offset
 pub async fn plan(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
     let (id, target) = (query.needed("id")?, parse_target(query)?);
@@ -92,8 +93,8 @@ struct PartitionOffset {
     offset: i64,
 }
 
-/// `POST /v1/group/offsets?id=…`: `{"offsets": [{"topic": …, "partition": …, "offset": …}]}`. The group must have no members.
-/// With `type=share`, a missing group is created as a share group.
+/// `POST /v1/group/offsets?id=…`: `{"offsets": [{"topic": …, "partition": …, "offset": …}]}`. The group must
+/// have no members. With `type=share`, a missing group is created as a share group.
 pub async fn commit(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let CommitOffsets { offsets } = request.json().await?;
     request.note_object(&offsets);

@@ -1,4 +1,4 @@
-//! What the API reports differently for a share group.
+//! The parts of a group description that are specific to share groups.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ pub async fn details(
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let offsets = client.share_offsets(&group.id).await?;
-    // The state of a queue is shown to whoever may describe it.
+    // Any caller that may describe the group sees its queue state, so the configs are read with the node's
+    // permissions.
     let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
     let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
     let page = window.page(&partitions);

@@ -1,4 +1,4 @@
-//! Pieces of partitions, as their leader has them: fetched, decompressed and searched on the thread that serves HTTP.
+//! Fetches offset ranges from partition leaders, then decompresses and filters them on the HTTP thread.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -19,44 +19,39 @@ use schemas::registry::Code;
 
 const DECODED_AT_ONCE: usize = 256;
 
-/// How many records are kept of those that are found.
+/// Which of the matching records a scan keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// The first ones; reading ends there.
+    /// The first N. The scan then stops.
     First(usize),
-    /// The last ones.
+    /// The last N.
     Last(usize),
 }
 
-/// A part of a partition.
+/// An offset range of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which partition.
     pub partition: i32,
-    /// The first offset.
+    /// Inclusive.
     pub from: i64,
-    /// The offset behind the last one.
+    /// Exclusive.
     pub until: i64,
 }
 
-/// What has come of it.
+/// The result of scanning one fetch response for one partition.
 #[derive(Debug)]
 pub struct Piece {
-    /// Which partition.
     pub partition: i32,
-    /// Everything before this offset has been looked at.
+    /// The first offset that has not been scanned.
     pub next: i64,
-    /// Whether there is nothing more to read now.
+    /// Whether the scan has reached the current end of the log.
     pub is_end: bool,
-    /// What was looked for.
+    /// The matching records.
     pub found: VecDeque<Shown>,
-    /// Records that were looked at.
     pub records_seen: u64,
-    /// Their bytes.
     pub bytes_seen: u64,
-    /// What went wrong.
     pub error: Option<String>,
-    /// The cause of that, if it is a lack of memory.
+    /// Set if `error` was caused by a memory limit.
     pub shortage: Option<Shortage>,
 }
 
@@ -71,13 +66,15 @@ pub struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Fetches from `leader` and searches the records. At least one partition advances unless all are at their end.
+    /// Fetches from `leader` and searches the records. At least one partition advances unless all are at
+    /// their end.
     pub async fn fetch(self, leader: i32, ranges: &[Wanted]) -> Result<Vec<Piece>, ClientError> {
         let mut pieces = Vec::new();
         let meanings = async |records: &[Record<'_>]| self.meanings(records).await;
         let search = Search { filter: self.filter, form: self.form, keep: self.keep, meanings };
         let mut positions: Vec<_> = ranges.iter().map(|range| (range.partition, range.from)).collect();
-        // Only the first level names aborted transactions, and only the second reads beyond the last stable offset.
+        // Only READ_COMMITTED returns aborted transactions, and only READ_UNCOMMITTED reads beyond the last
+        // stable offset.
         for level in [READ_COMMITTED, READ_UNCOMMITTED] {
             if positions.is_empty() {
                 break;
@@ -100,7 +97,7 @@ impl Reader<'_> {
         Ok(pieces)
     }
 
-    /// For at least the first of `records`.
+    /// Decodes the keys and values of a non-empty prefix of `records`.
     async fn meanings(self, records: &[Record<'_>]) -> Meanings {
         if self.topic == OFFSETS_TOPIC {
             let meanings =
@@ -124,7 +121,7 @@ impl Reader<'_> {
 
 type Meanings = Result<Vec<[Meaning; 2]>, Shortage>;
 
-/// Searches fetched batches. `meanings` decodes records.
+/// Searches fetched batches. `decode` decodes the keys and values of records.
 struct Search<'a, M> {
     filter: &'a Filter,
     form: Form,
@@ -146,13 +143,13 @@ impl<M: AsyncFn(&[Record<'_>]) -> Meanings> Search<'_, M> {
         };
         match data.error {
             ErrorCode::NONE => {}
-            // Retention has removed what was there.
+            // Retention has deleted these offsets.
             ErrorCode::OFFSET_OUT_OF_RANGE if data.log_start_offset > wanted.from => {
                 piece.next = data.log_start_offset;
                 return piece;
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => piece.is_end = true,
-            // Where the batch ends is unknown.
+            // The batch's last offset is unknown, so advance by one.
             kafka::BATCH_TOO_LARGE => {
                 let shortage = limits::item_too_large();
                 piece.error =
@@ -182,7 +179,7 @@ impl<M: AsyncFn(&[Record<'_>]) -> Meanings> Search<'_, M> {
             };
             match self.search(&batch, outcome, wanted, &mut piece).await {
                 Ok(true) => piece.next = piece.next.max(batch.next_offset().min(wanted.until)),
-                // Enough was found; the rest of the batch is for the next time.
+                // The limit is reached. The next fetch resumes within this batch.
                 Ok(false) => return piece,
                 Err(PayloadError::Memory(Shortage::Exhausted(_))) if !piece.found.is_empty() => return piece,
                 Err(error) => {
@@ -210,7 +207,7 @@ impl<M: AsyncFn(&[Record<'_>]) -> Meanings> Search<'_, M> {
         piece
     }
 
-    /// Looks at the records of a batch; whether it got to the end.
+    /// Filters the records of a batch. Returns `false` if it stopped at the limit.
     async fn search(
         &self,
         batch: &BatchView<'_>,

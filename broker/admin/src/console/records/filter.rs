@@ -1,9 +1,8 @@
-//! What is looked for in records. Letters of ASCII match in whatever case; everything else byte by byte.
+//! Record search criteria. ASCII letters match case-insensitively, and all other bytes exactly.
 
 use protocol::records::Record;
 use schemas::json::Json;
 
-/// Which records are wanted.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     key: Option<Vec<u8>>,
@@ -12,13 +11,14 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Those with `key` in their key, and `text` in key, value or headers. `field` is `a.b=value`, or `a.b` for any value but null.
+    /// Matches records that contain `key` in their key, and `text` in their key, value or headers. `field` is
+    /// `a.b=value`, or `a.b` for any non-null value.
     pub fn new(key: Option<&str>, text: Option<&str>, field: Option<&str>) -> Filter {
         let lower = |wanted: &str| wanted.to_ascii_lowercase().into_bytes();
         Filter { key: key.map(lower), text: text.map(lower), field: field.map(str::to_owned) }
     }
 
-    /// The memory that [`Filter::takes`] needs to parse the record, if that is significant.
+    /// The memory that [`Filter::matches`] needs to parse the record, if that is significant.
     pub fn parsed_bytes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> usize {
         const SMALL_BYTES: usize = 16 << 10;
         let [key, value] = decoded.map(|json| json.map(str::as_bytes));
@@ -27,7 +27,7 @@ impl Filter {
         large.map(broker_http::limits::parsed_bytes).max().unwrap_or(0)
     }
 
-    /// Whether a record is wanted. `decoded` is the JSON of its key and value, if they have a schema.
+    /// Whether a record matches. `decoded` is the JSON of its key and value, if they have a schema.
     pub fn takes(&self, record: &Record<'_>, decoded: [Option<&str>; 2]) -> bool {
         let has = |part: Option<&[u8]>, wanted: &[u8]| part.is_some_and(|part| contains(part, wanted));
         let [key, value] = decoded.map(|json| json.map(str::as_bytes));
@@ -88,7 +88,7 @@ fn field_is(json: &Json, path: &str, wanted: Option<&str>) -> bool {
     }
 }
 
-/// Whether `part` has `wanted`, which is in small letters.
+/// Whether `part` contains `needle`, ignoring ASCII case. `needle` must be in lower case.
 fn contains(part: &[u8], wanted: &[u8]) -> bool {
     let Some((first, rest)) = wanted.split_first() else { return true };
     let upper = first.to_ascii_uppercase();

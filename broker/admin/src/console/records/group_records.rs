@@ -5,7 +5,7 @@ use coord::group::GroupRecord;
 use protocol::records::Record;
 use serde_json::{Value, json};
 
-/// The key and the value; `None` for what is null or unknown.
+/// Returns the key and the value as JSON. Each is `None` if it is null or of an unknown type.
 pub fn decode(record: &Record<'_>) -> [Option<String>; 2] {
     let decoded = record.key.and_then(|key| describe(GroupRecord::decode(key, record.value).ok()?));
     let (key, value) = decoded.unzip();

@@ -1,7 +1,9 @@
-//! The records of several partitions in the order of time: ahead from some positions, or back from them.
+//! Merges the records of several partitions by timestamp, forward or backward from given positions.
 //!
-//! The next record is the earliest (latest) of those that come next in their partitions, so each of these has to be known. If that takes too long, what is known
-//! is taken, and the order is only that of each partition. Nothing is left out or comes twice in any case: a partition's position moves by what was taken of it.
+//! The merge needs the next record of every partition to pick the earliest (or latest) one. After a timeout,
+//! it emits the buffered records, and only the order within each partition is guaranteed. Records are never
+//! skipped or duplicated, because a partition's position does not advance past a match that has not been
+//! emitted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,48 +18,47 @@ use broker_http::kafka;
 use broker_http::kafka::Operator;
 use broker_http::kafka::Positions;
 
-/// A search that has found too little by then says how far it got; whoever wants more asks again.
+/// After this time, a search returns a partial page with its positions, from which the client can continue.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// By then it ends, even in the middle of a window.
+/// After this time, a search ends even in the middle of a window.
 const PATIENCE_MAX: Duration = Duration::from_secs(10);
-/// Each window back has so many times the offsets of the one before, as long as that was quick.
+/// In a backward search, the window grows by this factor if the previous one took less than `FAST_WINDOW`.
 const GROWTH: i64 = 4;
 const QUICK: Duration = Duration::from_millis(300);
-/// The fewest records that are kept of a fetch, going ahead.
+/// The lower bound of the per-fetch match limit in a forward search.
 const AHEAD_MIN: usize = 16;
 /// A page ends with the record that reaches this size.
 const PAGE_BYTES: usize = 8 << 20;
 
-/// Which way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// Towards newer records.
+    /// Toward newer records.
     Ahead,
-    /// Towards older ones.
+    /// Toward older records.
     Back,
 }
 
-/// A partition that is being read.
+/// The search state of one partition.
 #[derive(Debug)]
 pub struct Lane {
     partition: i32,
-    /// Where reading began.
+    /// The offset at which the search started.
     origin: i64,
-    /// Ahead: everything before it was looked at. Back: everything from it on.
+    /// The scan boundary. Forward: offsets below it have been scanned. Backward: offsets from it on.
     reached: i64,
-    /// What was found and not taken, the next one first.
+    /// Matches that have not been emitted yet, in search order.
     found: VecDeque<Shown>,
-    /// There is nothing more in this direction.
+    /// Whether no further records can be read in this direction.
     is_done: bool,
-    /// When it last got on: who waits longest is asked for first.
+    /// The round in which the cursor last advanced. The longest-waiting partitions come first in a fetch.
     turn: u32,
-    /// Back: the first offset that is there.
+    /// The log start offset, for a backward search.
     start: i64,
     window: Option<Window>,
     window_offsets: i64,
 }
 
-/// Offsets that are read ahead while going back.
+/// An offset range that a backward search scans in ascending order.
 #[derive(Debug)]
 struct Window {
     from: i64,
@@ -67,7 +68,7 @@ struct Window {
 }
 
 impl Lane {
-    /// From `offset` on.
+    /// A cursor that reads forward from `offset`.
     pub fn ahead(partition: i32, offset: i64) -> Lane {
         Lane {
             partition,
@@ -82,7 +83,7 @@ impl Lane {
         }
     }
 
-    /// From below `end` down to `start`.
+    /// A cursor that reads backward from `end` (exclusive) to `start`.
     pub fn back(partition: i32, start: i64, end: i64) -> Lane {
         Lane { start, is_done: end <= start, ..Lane::ahead(partition, end) }
     }
@@ -91,7 +92,7 @@ impl Lane {
         self.found.is_empty() && !self.is_done
     }
 
-    /// What is to be read next.
+    /// Returns the range to fetch next, opening a new window if necessary.
     fn wanted(&mut self, direction: Direction) -> Wanted {
         let partition = self.partition;
         if direction == Direction::Ahead {
@@ -107,7 +108,7 @@ impl Lane {
         Wanted { partition, from: window.next, until: self.reached }
     }
 
-    /// Takes note of what was read.
+    /// Advances the cursor with the result of a scan.
     fn take(&mut self, piece: Piece, limit: usize) {
         let Some(mut window) = self.window.take() else {
             self.reached = piece.next;
@@ -123,7 +124,7 @@ impl Lane {
             self.window = Some(window);
             return;
         }
-        // What was left out is further back, and comes with the next answer.
+        // The dropped matches are older, and will be scanned again for the next page.
         self.reached = match window.found.front() {
             Some(first) if surplus > 0 => first.offset,
             _ => window.from,
@@ -135,7 +136,7 @@ impl Lane {
         }
     }
 
-    /// Where this direction goes on.
+    /// The offset at which the next page in this direction starts.
     fn position(&self, direction: Direction) -> i64 {
         match (self.found.front(), direction) {
             (Some(next), Direction::Ahead) => next.offset,
@@ -145,53 +146,47 @@ impl Lane {
     }
 }
 
-/// What is searched.
+/// The parameters of a search.
 pub struct Search<'a> {
-    /// Fetches the records.
     pub operator: Operator<'a>,
-    /// In which topic.
     pub topic: &'a TopicImage,
-    /// What for.
     pub filter: &'a Filter,
-    /// Which way.
     pub direction: Direction,
-    /// How many records.
+    /// The maximum number of records in the page.
     pub limit: usize,
 }
 
-/// What was found.
+/// One page of search results.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// In the order of the direction.
+    /// In search order.
     pub records: Vec<Shown>,
-    /// Their size as JSON.
+    /// The size of `records` as JSON.
     bytes: usize,
-    /// From here on there are newer ones.
+    /// The positions from which to page toward newer records.
     pub after: Positions,
-    /// Below these there are older ones.
+    /// The positions from which to page toward older records.
     pub before: Positions,
-    /// Whether there are no more in the direction, for now.
+    /// Whether there are currently no more records in the search direction.
     pub is_complete: bool,
-    /// Records that were looked at.
     pub records_seen: u64,
-    /// Their bytes.
     pub bytes_seen: u64,
-    /// What went wrong, by partition.
+    /// Errors by partition.
     pub errors: BTreeMap<i32, String>,
 }
 
 impl Search<'_> {
-    /// Searches until there is enough, nothing more, or no more time.
+    /// Searches until the page is full, all partitions are exhausted, or the search times out.
     pub async fn run(&self, mut lanes: Vec<Lane>) -> Found {
         let begun = Instant::now();
         let mut found = Found::default();
         let window_offsets = (self.limit / lanes.len().max(1)).max(1) as i64;
         lanes.iter_mut().for_each(|lane| lane.window_offsets = window_offsets);
-        // Every lane needs a first record, but together they supply only `limit`.
+        // Every cursor needs a first record, but together they supply only `limit`.
         let ahead_max = (2 * window_offsets as usize).max(AHEAD_MIN).min(self.limit);
         for turn in 1.. {
             let (is_late, is_over) = (begun.elapsed() >= PATIENCE, begun.elapsed() >= PATIENCE_MAX);
-            // A window that is not read to its end has brought nothing.
+            // A partly scanned window yields no records, so it continues until the hard timeout.
             let goes_on =
                 |lane: &&mut Lane| lane.is_hungry() && (!is_late || lane.window.is_some() && !is_over);
             let hungry: Vec<&mut Lane> = lanes.iter_mut().filter(goes_on).collect();
@@ -202,7 +197,7 @@ impl Search<'_> {
                 continue;
             }
             self.feed(hungry, turn, ahead_max, &mut found).await;
-            // Others have something to ask, too.
+            // Lets other requests on this thread run.
             tokio::task::yield_now().await;
         }
         found.is_complete = lanes.iter().all(|lane| lane.is_done && lane.found.is_empty());
@@ -215,7 +210,7 @@ impl Search<'_> {
         found
     }
 
-    /// Takes records as long as it is known which one is next; whether there is more to do.
+    /// Emits records while the next one can be determined. Returns whether another fetch is needed.
     fn emit(&self, lanes: &mut [Lane], found: &mut Found, takes_what_is_known: bool) -> bool {
         while found.records.len() < self.limit && found.bytes < PAGE_BYTES {
             if !takes_what_is_known && lanes.iter().any(Lane::is_hungry) {
@@ -234,7 +229,7 @@ impl Search<'_> {
         false
     }
 
-    /// Reads on in these partitions, at all their leaders at once.
+    /// Fetches the next range of each cursor, from all leaders concurrently.
     async fn feed(&self, mut hungry: Vec<&mut Lane>, turn: u32, ahead_max: usize, found: &mut Found) {
         hungry.sort_by_key(|lane| lane.turn);
         let mut by_leader: BTreeMap<Option<i32>, Vec<Wanted>> = BTreeMap::new();
@@ -265,7 +260,7 @@ impl Search<'_> {
             };
             for wanted in wanted {
                 let lane = hungry.iter_mut().find(|lane| lane.partition == wanted.partition);
-                let lane = lane.expect("it was asked for");
+                let lane = lane.expect("every range has a cursor");
                 let Some(at) = pieces.iter().position(|piece| piece.partition == wanted.partition) else {
                     lane.is_done = true;
                     found.errors.insert(wanted.partition, error.clone());
@@ -334,13 +329,13 @@ mod tests {
         lane.window_offsets = 5;
         assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 95, until: 100 });
         lane.take(piece(97, false, [95, 96]), 3);
-        assert!(lane.is_hungry(), "the window goes on");
+        assert!(lane.is_hungry(), "the window is unfinished");
         assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 97, until: 100 });
         lane.take(piece(100, true, [97, 99]), 3);
         let offsets: Vec<i64> = lane.found.iter().map(|next| next.offset).collect();
         assert_eq!((offsets, lane.position(Direction::Back)), (vec![99, 97, 96], 100));
         lane.found.clear();
-        assert_eq!(lane.position(Direction::Back), 96, "95 is still to come");
+        assert_eq!(lane.position(Direction::Back), 96, "offset 95 has not been emitted");
         assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 76, until: 96 });
         lane.take(piece(96, false, []), 3);
         assert_eq!(lane.wanted(Direction::Back), Wanted { partition: 0, from: 10, until: 76 });

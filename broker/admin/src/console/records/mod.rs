@@ -1,8 +1,9 @@
-//! Records: reading, searching, sending.
+//! The console's routes for reading, searching and producing records.
 //!
-//! - [`filter`]: what is looked for; [`shown`]: how a record is shown; [`group_records`]: those of `__consumer_offsets`;
-//! - [`fetch`](mod@fetch): pieces of partitions, from their leaders, decompressed and searched;
-//! - [`merge`]: the records of several partitions in the order of time;
+//! - [`filter`]: search criteria; [`rendering`]: records as JSON; [`group_records`]: the records of
+//!   `__consumer_offsets`;
+//! - [`fetch`](mod@fetch): fetches, decompresses and filters offset ranges;
+//! - [`merge`]: merges several partitions by timestamp;
 //! - [`produce`](mod@produce): produces one record.
 
 mod fetch;
@@ -32,8 +33,9 @@ const LIMIT_MAX: usize = 500;
 
 /// `GET /v1/topics/TOPIC/records`
 ///
-/// Where from: `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` and `before=` with what an answer has said. What: `partition`, `key`, `text`, `field`,
-/// `limit`.
+/// The start position is `newest` (the default), `oldest`, `offset=N`, `time=MS`, or `after=` or `before=`
+/// with the positions from an earlier response. `partition`, `key`, `text`, `field` and `limit` select the
+/// records.
 pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Result<Response, Response> {
     let query = &request.query;
     operator.caller.require(Operation::Read, ResourceType::Topic, name)?;
@@ -66,7 +68,7 @@ pub async fn list(operator: Operator<'_>, request: &Request, name: &str) -> Resu
     Ok(Response::new(200, "application/json", body))
 }
 
-/// Where reading begins in each partition.
+/// Resolves the query to a direction and a start position in each partition.
 async fn lanes(
     client: &Client<'_>,
     query: &Query,
@@ -107,7 +109,8 @@ async fn lanes(
     Ok((Direction::Back, ends.iter().filter_map(lane).collect()))
 }
 
-/// `GET /v1/topics/TOPIC/records/PARTITION/OFFSET`: all of it as JSON, or with `part=key` or `part=value` just that, as a file
+/// `GET /v1/topics/TOPIC/records/PARTITION/OFFSET`: the full record as JSON or, with `part=key` or
+/// `part=value`, those bytes as a download
 pub async fn whole(
     operator: Operator<'_>,
     request: &Request,

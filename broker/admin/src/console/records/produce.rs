@@ -81,7 +81,8 @@ async fn encode(
     encoded.map_err(|error| Response::error(400, format!("{}: {error}", part.name())))
 }
 
-/// `POST /v1/topics/TOPIC/records`: `{"key": …, "value": …, "headers": [{"name": …, "value": …}], "partition": …}`
+/// `POST /v1/topics/TOPIC/records`: `{"key": …, "value": …, "headers": [{"name": …, "value": …}],
+/// "partition": …}`
 pub async fn produce(
     operator: Operator<'_>,
     request: &mut Request,

@@ -1,4 +1,4 @@
-//! How a record is shown: text where it is text, base64 where it is not, and no more than a person looks at.
+//! Renders records as JSON: UTF-8 as text and other data as base64, truncated in lists.
 
 use protocol::records::{BatchView, Record, SchemaId};
 use protocol::sasl::scram::to_base64;
@@ -8,40 +8,39 @@ use super::filter::integer;
 use broker_http::limits::{self, Share, Shortage, account};
 use broker_http::schema_store::Decoded;
 
-/// So much of a key, a value and a header's value is shown in a list. The whole record is there for one more click.
+/// The length at which keys, values and headers are truncated in a list. The full record has its own route.
 const PART_BYTES_MAX: usize = 2 << 10;
-/// So many headers.
+/// The maximum number of headers per record in a list.
 const HEADERS_MAX: usize = 20;
-/// The headers of a whole record. `more_headers` counts the others.
+/// The maximum number of headers of a full record. `more_headers` counts the rest.
 const WHOLE_HEADERS_MAX: usize = 10_000;
 
-/// How much of a record is wanted.
+/// The output format of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// The beginning of its parts.
+    /// JSON with a truncated key, value and headers.
     Short,
-    /// All of it.
+    /// JSON with untruncated data.
     Whole,
-    /// The bytes of its key.
+    /// The raw key.
     Key,
-    /// The bytes of its value.
+    /// The raw value.
     Value,
 }
 
-/// A record that was found.
+/// A matching record in its output format.
 #[derive(Debug)]
 pub struct Shown {
-    /// Where it stands.
     pub offset: i64,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// JSON text, or the key or value that was asked for, which may be null.
+    /// JSON text, or the raw key or value, which may be null.
     pub content: Option<Vec<u8>>,
-    /// The charge for the content.
+    /// The memory charge for `content`.
     pub _memory: Share,
 }
 
-/// What a key or value means.
+/// The result of decoding a key or value.
 #[derive(Default)]
 pub struct Meaning {
     pub schema_id: Value,
@@ -75,7 +74,7 @@ impl Meaning {
 }
 
 impl Shown {
-    /// Makes it of a record of `partition`, from `batch`. `outcome` is that of its transaction.
+    /// Renders a record of `batch`. `outcome` is the state of its transaction.
     pub fn new(
         partition: i32,
         (batch, outcome): (&BatchView<'_>, &str),
@@ -123,19 +122,20 @@ fn whole_bytes(record: &Record<'_>, meanings: &[Meaning; 2]) -> usize {
     let headers = || record.headers.clone().take(WHOLE_HEADERS_MAX);
     let parts =
         [record.key, record.value].into_iter().chain(decoded).chain(headers().map(|header| header.value));
-    // A name is always shown as text, in which a byte takes at most six.
+    // A header name is always rendered as text, in which an escaped byte takes at most six bytes.
     parts.flatten().map(limits::json_bytes).sum::<usize>()
         + headers().map(|header| 6 * header.key.len()).sum::<usize>()
 }
 
-/// Null, `{"text": …, "bytes": …}` or `{"base64": …, "bytes": …}`; `bytes` is how long it is, and `"is_cut": true` says that only the beginning is here.
+/// Returns null, `{"text": …, "bytes": …}` or `{"base64": …, "bytes": …}`. `bytes` is the full length, and
+/// `"is_cut": true` marks truncated data.
 fn part(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     let beginning = &bytes[..bytes.len().min(bytes_max)];
     let is_cut = beginning.len() < bytes.len();
     let text = match std::str::from_utf8(beginning) {
         Ok(text) => Some(text),
-        // A character may have been cut in two.
+        // Truncation may have split a character.
         Err(error) if is_cut && error.error_len().is_none() => {
             std::str::from_utf8(&beginning[..error.valid_up_to()]).ok()
         }

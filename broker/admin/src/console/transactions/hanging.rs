@@ -49,7 +49,8 @@ struct AbortHanging {
     start_offset: i64,
 }
 
-/// `POST /v1/transactions/hanging/abort`: `{"topic": …, "partition": …, "start_offset": …}`. A live transaction is never aborted.
+/// `POST /v1/transactions/hanging/abort`: `{"topic": …, "partition": …, "start_offset": …}`. A live
+/// transaction is never aborted.
 pub async fn abort(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let body: AbortHanging = request.json().await?;
     request.note_object(&body);

@@ -1,8 +1,8 @@
-//! What a missing `authorizer.class.name` means.
+//! The meaning of a missing `authorizer.class.name`.
 //!
-//! In Kafka, it gives every client full access. Release 0.2.0 enforced ACLs as soon as clients authenticated, and an upgrade must not open such a broker.
-//! So Kafka's meaning applies only to credentials that the release could not use. Other settings that it lacked do not count: adding a data directory
-//! must not disable ACLs.
+//! In Kafka, it gives every client full access. Release 0.2.0 enforced ACLs as soon as clients authenticated,
+//! and an upgrade must not remove that protection. So Kafka's meaning applies only with credentials that
+//! 0.2.0 could not use. Other newer settings do not count: adding a data directory must not disable ACLs.
 
 use protocol::properties;
 
@@ -26,7 +26,8 @@ impl FromKafka {
             .filter(move |given| !given.value.is_empty() && (read_variables || !given.is_variable()))
     }
 
-    /// Whether release 0.2.0 rejected these settings beside a SASL listener. It saw the values before config providers are applied.
+    /// Whether release 0.2.0 rejected these settings on a broker with a SASL listener. It checked the values
+    /// without applying config providers.
     pub(super) fn has_new_sasl_settings(&self) -> bool {
         self.read_by_release().any(|Given { name, value, .. }| match name.as_str() {
             "client_users" | "client_passwords" => true,
@@ -60,7 +61,8 @@ impl FromKafka {
             })
     }
 
-    /// Whether Kafka's meaning applies where it differs from that of release 0.2.0. With `bootstrap.users.file`, the configuration is written for this broker.
+    /// Whether Kafka's meaning applies where it differs from that of release 0.2.0. With
+    /// `bootstrap.users.file`, the configuration is written for this broker.
     pub(super) fn follows_kafka(&self, config: &Config) -> bool {
         self.has_new_credentials && config.bootstrap_users_file.is_none()
     }
@@ -96,7 +98,7 @@ fn needs_new_reader(own: &Config) -> bool {
     let is_java_store = |text: &str| !text.contains("-----BEGIN ");
     let is_encrypted =
         |text: &str| text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED");
-    // The release did not open the truststore without client certificates.
+    // Release 0.2.0 did not open the truststore without client certificates.
     let is_truststore_used = own.ssl_client_auth != ClientAuth::None;
     keystore.is_some_and(is_java_store)
         || key.or(keystore).is_some_and(is_encrypted)

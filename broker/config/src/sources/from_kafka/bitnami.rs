@@ -75,7 +75,7 @@ pub(crate) fn normalize(environment: &mut [(String, OsString)], has_data: bool) 
     Ok(())
 }
 
-/// The variables that change a setting of Kafka beside the [`MOUNTED_FILE`].
+/// The variables that would override or add a Kafka setting when the [`MOUNTED_FILE`] is used.
 pub(crate) fn overriding(file: &[Given], variables: &[Given]) -> Vec<Given> {
     let overrides = |variable: &&Given| {
         let name = variable.name.as_str();

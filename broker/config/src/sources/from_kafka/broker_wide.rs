@@ -1,4 +1,5 @@
-//! SASL settings that Kafka has for each listener and mechanism, and this broker only once. They apply if all listeners agree.
+//! SASL settings that Kafka has for each listener and mechanism, and this broker only once. They apply if all
+//! listeners agree.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::sources::merged::Merged;
 
 const REAUTH: &str = "connections_max_reauth_ms";
 
-/// The broker's setting, if `name` gives it for one listener.
+/// The broker-wide setting that the per-listener setting `name` corresponds to.
 pub(super) fn setting_of(name: &str) -> Option<&'static str> {
     let own = name.strip_prefix("listener_name_")?;
     let start = own.rfind(REAUTH).or(own.rfind("sasl_oauthbearer_"))?;

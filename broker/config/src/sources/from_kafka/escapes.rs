@@ -1,4 +1,5 @@
-//! Backslashes in variables. Kafka's images copy each value into a properties file, so Kafka reads `\\` as one backslash. Release 0.2.0 took values literally.
+//! Backslashes in variables. Kafka's images copy each value into a properties file, so Kafka reads `\\` as
+//! one backslash. Release 0.2.0 took values literally.
 
 use coord::security::mapping::SubjectMapping;
 use protocol::properties;

@@ -1,4 +1,5 @@
-//! What the start scripts of Kafka's container images do: locate keystores, create topics, and set the cluster id.
+//! Emulates the start scripts of Kafka's container images, which locate keystores, create topics and set the
+//! cluster id.
 
 use std::path::Path;
 
@@ -12,20 +13,21 @@ use crate::sources::ConfigError;
 use crate::sources::merged::Merged;
 use crate::values::Value;
 
-/// Where confluentinc/cp-kafka and apache/kafka look for `*_FILENAME` and `*_CREDENTIALS`.
+/// The directory of the `*_FILENAME` and `*_CREDENTIALS` files in confluentinc/cp-kafka and apache/kafka.
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
-/// Where files are mounted for bitnami/kafka.
+/// The configuration directories of bitnami/kafka.
 const BITNAMI_DIRS: [&str; 2] = ["/opt/bitnami/kafka/config", "/bitnami/kafka/config"];
 
 pub(super) const BITNAMI_DEFAULT: &str = "the default of bitnami/kafka";
 
-/// A file that is mounted for bitnami/kafka.
+/// Finds a file in the configuration directories of bitnami/kafka.
 pub(super) fn bitnami_file(name: &str) -> Option<String> {
     BITNAMI_DIRS.iter().map(|dir| format!("{dir}/{name}")).find(|path| Path::new(path).exists())
 }
 
 impl FromKafka {
-    /// For a broker with a TLS listener. Explicit settings take precedence.
+    /// Locates the keystore, the truststore and their passwords for a broker with a TLS listener. Explicit
+    /// settings take precedence.
     pub(super) fn settle_stores(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         for store in ["keystore", "truststore", "key"] {
             if let Some(given) = self.value(&format!("ssl_{store}_filename")) {
@@ -41,7 +43,7 @@ impl FromKafka {
             let path = format!("{SECRETS_DIR}/{}", self.resolved(given)?);
             match std::fs::read(&path) {
                 Ok(bytes) => merged.apply(&given.origin, &setting, properties::decode(&bytes).trim())?,
-                // A store that needs the password says so.
+                // If the store needs the password, loading it reports the error.
                 Err(error) => self.warnings.push(format!("{}: cannot read {path}: {error}", given.origin)),
             }
         }
@@ -78,7 +80,8 @@ impl FromKafka {
         Ok(())
     }
 
-    /// Kafka starts despite invalid values here, and so did earlier releases.
+    /// Applies the initial topics and the cluster id. Invalid values only cause warnings, because Kafka and
+    /// earlier releases start despite them.
     pub(super) fn translate_image_variables(&mut self, is_whole_broker: bool, merged: &mut Merged) {
         let mut outcomes = Vec::new();
         if let Some(given) = self.value("create_topics") {
@@ -122,7 +125,8 @@ impl FromKafka {
         }
     }
 
-    /// Older versions of wurstmeister/kafka make a listener of `KAFKA_ADVERTISED_PROTOCOL_NAME`, and one of `KAFKA_PROTOCOL_NAME`.
+    /// Older versions of wurstmeister/kafka derive one listener from `KAFKA_ADVERTISED_PROTOCOL_NAME` and one
+    /// from `KAFKA_PROTOCOL_NAME`.
     pub(super) fn translate_protocol_names(&mut self) {
         if self.value("listeners").is_some()
             || self.unresolved.keys().any(|name| name.ends_with("port") || name.ends_with("host_name"))

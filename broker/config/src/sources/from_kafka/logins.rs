@@ -5,7 +5,7 @@
 //! 1. `listener.name.LISTENER.MECHANISM.sasl.jaas.config`;
 //! 2. the section `LISTENER.KafkaServer` of the JAAS file, or else `KafkaServer`;
 //! 3. the variables of bitnami/kafka;
-//! 4. `sasl.jaas.config` without a mechanism, with which alone Kafka does not start.
+//! 4. `sasl.jaas.config` without a mechanism, which Kafka does not accept on its own.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ struct JaasFile {
     sections: BTreeMap<String, Vec<LoginModule>>,
 }
 
-/// Login modules, and where they come from.
+/// Login modules with their origin, if any are configured.
 type Found = Option<(String, Vec<LoginModule>)>;
 
 /// The login modules of one mechanism on one listener.
@@ -86,7 +86,7 @@ fn settings_of(listener: &Listener, merged: &Merged) -> Result<Config, ConfigErr
 }
 
 impl FromKafka {
-    /// For a broker with a SASL listener.
+    /// Applies the JAAS configuration of a broker with a SASL listener.
     pub(super) fn settle_logins(
         &mut self,
         listeners: &[Listener],
@@ -97,14 +97,14 @@ impl FromKafka {
         for listener in listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
             logins.extend(self.logins_of(listener, &file, merged)?);
         }
-        // Release 0.2.0 started with these, but none of the clients that can log in now could then.
+        // Release 0.2.0 started with such listeners, but no client could authenticate.
         let is_closed = |listener: &Listener| {
             listener.protocol.has_sasl()
                 && settings_of(listener, merged)
                     .is_ok_and(|own| own.offered_mechanisms(listener.protocol).is_empty())
         };
         self.has_new_credentials |= !logins.is_empty() && listeners.iter().all(is_closed);
-        // Release 0.2.0 did not read these users. Without super users, it had nobody who could create others.
+        // Release 0.2.0 did not read these users, and without super users no principal could create others.
         let has_users = |login: &Login<'_>| {
             login.of_class(&[PLAIN_MODULE]).flat_map(LoginModule::users).next().is_some()
                 || merged.config.pending_users_file.is_some()
@@ -218,12 +218,13 @@ impl FromKafka {
             return Ok(());
         }
         self.warnings.push(format!("{cause}, so as in Kafka nobody can log in with PLAIN"));
-        // An empty list would stand for the SCRAM users, so it gets one user that nobody knows.
+        // An empty list would fall back to the SCRAM users, so add one user with random credentials.
         let [user, password] = [Uuid::new_v4(), Uuid::new_v4()].map(|random| random.to_string());
         login.set(merged, JAAS_CONFIG, &Users::text_of([(user.as_str(), password.as_str())]))
     }
 
-    /// Kafka creates no user from a ScramLoginModule. But its brokers log in to each other with one, whose password must therefore be valid.
+    /// Kafka creates no user from a ScramLoginModule. But its brokers log in to each other with one, whose
+    /// password must therefore be valid.
     fn scram_users(&self, login: &Login<'_>) -> String {
         let is_inter_broker = self.inter_broker_listener().eq_ignore_ascii_case(&login.listener.name)
             && self
@@ -265,7 +266,8 @@ impl FromKafka {
             (_, Some(path)) => (BITNAMI_DEFAULT.to_owned(), path.as_str()),
             _ => return Ok(JaasFile::default()),
         };
-        // The users have moved to this broker's format, and the variable may be left over, or be meant for a tool.
+        // The users have moved to this broker's format, and the variable may be left over, or be meant for a
+        // tool.
         if merged.config.bootstrap_users_file.is_some() {
             self.warnings.push(format!(
                 "{origin}: the JAAS file {path} is ignored, because bootstrap.users.file is set"
@@ -324,7 +326,8 @@ impl FromKafka {
         ];
         let (mut origin, mut module) = (None, LoginModule::default());
         for (names, passwords) in &pairs[..if is_inter_broker { 3 } else { 2 }] {
-            // The singular names may be a client's own login, and only the image's variables begin with KAFKA_CFG_.
+            // The singular names may be a client's own login, and only the image's variables begin with
+            // KAFKA_CFG_.
             let is_for_broker = *names == "client_users"
                 || self.environment.keys().any(|name| name.starts_with("KAFKA_CFG_"));
             let Some(given) = self.value(names).filter(|_| is_for_broker) else { continue };
@@ -369,7 +372,8 @@ fn settle_kerberos(login: &Login<'_>, merged: &mut Merged) -> Result<(), ConfigE
     Ok(())
 }
 
-/// Whether [`FromKafka::settle_logins`] reads it. The users of the ZooKeeper port are a setting of this broker.
+/// Whether [`KafkaTranslation::finalize_logins`] reads this setting. The JAAS configuration of the ZooKeeper
+/// port is a native setting instead.
 pub(super) fn is_jaas_config(name: &str) -> bool {
     name.ends_with(JAAS_CONFIG)
         && name != format!("listener_name_{}", listener_key(ZOOKEEPER_LISTENER, JAAS_CONFIG))

@@ -1,17 +1,20 @@
-//! The settings of a broker of Apache Kafka, in its `server.properties` or in the variables of its container images, as settings of this one.
+//! Translates an Apache Kafka configuration, from `server.properties` or the variables of its container
+//! images, into this broker's settings.
 //!
-//! What works is used; what has no meaning here is named and passed over; what would be dangerous to ignore is refused. As in Kafka a name that nobody knows is
-//! ignored, but named with the one that was meant, unless it looks like a security setting.
+//! Supported settings are applied, inapplicable ones are reported and ignored, and those that would be
+//! dangerous to ignore are rejected. As in Kafka, an unknown name is ignored unless it looks like a security
+//! setting. It is reported with a suggestion.
 //!
-//! - [`names`]: what is not used, and why;
-//! - `variables`: those of container images, which begin with `KAFKA_`;
-//! - `images`, `bitnami`: what their start scripts do; `placeholders`: config providers and templates;
-//! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that listeners share here;
-//! - `authorizer`: what a missing `authorizer.class.name` means; `escapes`: backslashes in variables;
-//! - `stray_pem`: the lines of a key that are read as settings;
-//! - `zookeeper`: what `zookeeper.connect` says about the cluster;
-//! - `security`: security settings, which are applied or refused;
-//! - `quorum`: which settings make a cluster, and which speak of this node alone.
+//! - [`names`]: ignored and rejected settings, with the reasons;
+//! - `variables`: the `KAFKA_*` variables of container images;
+//! - `images`, `bitnami`: emulation of their start scripts; `placeholders`: config providers and templates;
+//! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that all listeners
+//!   share in this broker;
+//! - `authorizer`: the meaning of a missing `authorizer.class.name`; `escapes`: backslashes in variables;
+//! - `stray_pem`: lines of a PEM key that are parsed as settings;
+//! - `zookeeper`: the interpretation of `zookeeper.connect`;
+//! - `security`: security settings, which are applied or rejected;
+//! - `quorum`: whether the settings describe a cluster or a standalone node.
 
 mod authorizer;
 pub(super) mod bitnami;
@@ -42,21 +45,20 @@ use crate::settings::listeners::{host_name, split_listener_key};
 use crate::settings::names::{canonical, find, normalised};
 use crate::settings::secrets::shown_if_unknown;
 
-/// A setting as it was given.
+/// An unparsed setting from a properties file or a variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
-    /// Its name in small letters, with underscores.
+    /// The normalized name: lower case, with underscores.
     pub name: String,
-    /// Its name as it was written.
+    /// The name as written.
     pub written: String,
-    /// Without blanks around it, as Kafka reads it.
+    /// Trimmed, as in Kafka.
     pub value: String,
     /// The file or the variable.
     pub origin: String,
 }
 
 impl Given {
-    /// A line of a file.
     pub(super) fn new(origin: &str, key: &str, value: &str) -> Given {
         Given {
             name: normalised(key),
@@ -66,7 +68,7 @@ impl Given {
         }
     }
 
-    /// Whether it is written as Kafka writes its settings, and is one.
+    /// Whether this is a Kafka setting in Kafka's dotted spelling.
     pub(super) fn is_kafkas(&self) -> bool {
         self.written.contains('.') && is_setting_of_kafka(&self.name)
     }
@@ -75,12 +77,12 @@ impl Given {
         self.origin.starts_with("environment variable")
     }
 
-    /// Whether it is a variable without `CFG_`, as clients and tools have them too.
+    /// Whether this is a `KAFKA_*` variable without `CFG_`, a form that clients and tools also use.
     fn is_plain_variable(&self) -> bool {
         self.origin.strip_prefix("environment variable KAFKA_").is_some_and(|rest| !rest.starts_with("CFG_"))
     }
 
-    /// Whether it is a setting of one of these listeners.
+    /// Whether this is a per-listener setting of one of `listeners`.
     fn is_of_listener(&self, listeners: &[String]) -> bool {
         let name = canonical(&self.name);
         let Some(key) = name.strip_prefix("listener_name_") else { return false };
@@ -93,45 +95,43 @@ impl Given {
     }
 }
 
-/// A setting that is not used.
+/// An ignored setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unused {
-    /// What was given.
     pub given: Given,
-    /// Why.
     pub reason: String,
-    /// Whether nobody knows the name: it may be mistyped.
+    /// Whether the name is unknown, and so possibly mistyped.
     pub is_unknown: bool,
 }
 
-/// What is left to do when all settings are known.
+/// The state of the translation, including the checks that are deferred until all sources are merged.
 #[derive(Debug, Default)]
 pub struct FromKafka {
     /// Whether there is a `server.properties`, or variables that are meant for a broker.
     is_in_use: bool,
     settings: BTreeMap<String, Given>,
     environment: BTreeMap<String, String>,
-    /// Why the values of these settings cannot be used.
+    /// The settings whose values could not be resolved, with the reasons.
     unresolved: BTreeMap<String, String>,
     /// Whether there is a `server.properties`.
     pub(super) has_file: bool,
-    /// Whether the credentials are in a form that release 0.2.0 could not use, so that Kafka's meaning changes no existing deployment.
+    /// Whether the credentials are in a form that release 0.2.0 could not use, so that Kafka's meaning
+    /// changes no existing deployment.
     has_new_credentials: bool,
     refused_if: Vec<(Given, &'static Refusal)>,
     /// The origin of `ssl.client.auth`, if Kafka's file or variables set it.
     client_auth_origin: Option<String>,
     warnings: Vec<String>,
-    /// Everything that is not used.
     pub unused: Vec<Unused>,
 }
 
-/// Where Kafka listens if it is told nothing.
+/// Kafka's default port.
 const PORT: &str = "9092";
 
-/// Stands for a file as the origin of a value.
+/// The origin of values that come from Kafka's defaults.
 pub(super) const KAFKAS_DEFAULT: &str = "Kafka's default";
 
-/// Names of settings that are understood here, though they are no settings of this broker.
+/// Kafka settings that are translated into other settings instead of being applied directly.
 const TRANSLATED: [&str; 8] = [
     "advertised_host_name",
     "advertised_port",
@@ -174,7 +174,7 @@ fn is_translated(name: &str) -> bool {
         || logins::is_jaas_config(name)
 }
 
-/// Whether Kafka's images take a variable of this name.
+/// Whether Kafka or its images accept a setting with this name.
 fn is_setting_of_kafka(name: &str) -> bool {
     is_translated(name)
         || name == "cluster_standalone"
@@ -185,7 +185,8 @@ fn is_setting_of_kafka(name: &str) -> bool {
         || without_meaning(name).is_some()
 }
 
-/// The group that says why a name is not used. A pattern such as `zookeeper.*` hides no setting of this broker, nor a misspelled security setting.
+/// The group of inapplicable settings that contains `name`. A pattern such as `zookeeper.*` never matches a
+/// setting of this broker or a misspelled security setting.
 fn without_meaning(name: &str) -> Option<&'static Group> {
     let is_ours =
         find(name).is_some_and(|setting| setting.name == name) || security::is_listener_setting(name);
@@ -193,7 +194,8 @@ fn without_meaning(name: &str) -> Option<&'static Group> {
     group.filter(|_| !is_ours && security::misspelled(name).is_none())
 }
 
-/// Whether one of the names is this one; of a listener's own settings the end counts.
+/// Whether `name` matches one of the patterns in `names`. A per-listener setting is matched by the part after
+/// the listener's name.
 fn matches(names: &[&str], name: &str) -> bool {
     let of_listener = name.strip_prefix("listener_name_");
     names.iter().any(|known| {
@@ -208,8 +210,8 @@ fn matches(names: &[&str], name: &str) -> bool {
 }
 
 impl FromKafka {
-    /// Takes settings in the order in which they count: of a name that is there more than once the last one. `is_whole_broker`: they describe a broker of Kafka,
-    /// which by default listens on all addresses.
+    /// Applies Kafka settings. If a name occurs more than once, the last value wins. `is_full_config` means
+    /// that they describe a complete Kafka broker, which listens on all interfaces by default.
     pub(super) fn apply(
         given: impl IntoIterator<Item = Given>,
         environment: &[(String, OsString)],
@@ -263,7 +265,7 @@ impl FromKafka {
 
     fn apply_one(&mut self, given: &Given, merged: &mut Merged) -> Result<(), ConfigError> {
         let name = given.name.as_str();
-        // Brokers of one machine find each other by it.
+        // Brokers on the same machine use this setting to discover each other.
         let is_heeded = name == "zookeeper_connect" && port_of(&given.value).is_some();
         let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(given.value.trim());
         if is_heeded || TRANSLATED.contains(&name) && !self.is_overridden(name) {
@@ -287,7 +289,7 @@ impl FromKafka {
                 .and_then(|value| merged.apply(&given.origin, key, &value))
             {
                 Err(ConfigError::UnknownKey { .. }) => self.unused.push(unknown(given.clone())),
-                // Only a store that needs the password is a problem, and it says so.
+                // This only matters if a store needs the password, and loading that store reports the error.
                 Err(error) if name.ends_with("_password") => self.warnings.push(error.to_string()),
                 outcome => outcome?,
             }
@@ -295,7 +297,7 @@ impl FromKafka {
         Ok(())
     }
 
-    /// Names variables that look like settings and are none.
+    /// Records unknown variables that look like settings.
     pub(super) fn add_unknown(&mut self, variables: Vec<Given>) {
         self.unused.extend(variables.into_iter().map(unknown));
     }
@@ -304,7 +306,7 @@ impl FromKafka {
         self.settings.get(name).filter(|given| !given.value.is_empty())
     }
 
-    /// How the operator would add a setting: as a line of the file, or as a variable.
+    /// Formats a setting as the operator would add it: as a line of the file, or as a variable.
     fn line(&self, name: &str, value: &str) -> String {
         match self.settings.get(&normalised(name)).filter(|given| given.is_variable()) {
             Some(given) => format!("{}={value}", given.origin.trim_start_matches("environment variable ")),
@@ -313,7 +315,8 @@ impl FromKafka {
         }
     }
 
-    /// For what release 0.2.0 ignored: a broker that `may_be_in_use` keeps starting, with a warning.
+    /// Rejects a setting that release 0.2.0 ignored. A broker that `may_be_in_use` only gets a warning, so
+    /// that it still starts.
     fn reject_or_warn(
         &mut self,
         given: &Given,
@@ -333,12 +336,12 @@ impl FromKafka {
         }
     }
 
-    /// Where Kafka would look for its ZooKeeper.
+    /// The value of `zookeeper.connect`.
     pub fn zookeeper_connect(&self) -> Option<&str> {
         self.value("zookeeper_connect").map(|given| given.value.as_str())
     }
 
-    /// What Kafka has several settings for, or sets by itself.
+    /// Translates the settings that have several forms in Kafka, or that Kafka derives from others.
     fn translate(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let port = self.value("port").map_or(PORT, |given| &given.value).to_owned();
         if let Some(given) = self.value("host_name").or(self.value("port")) {
@@ -357,7 +360,7 @@ impl FromKafka {
                 merged.apply(&given.origin, &format!("log.message.timestamp.{side}.max.ms"), &given.value)?;
             }
         }
-        // The list beats the single folder.
+        // `log.dirs` takes precedence over `log.dir`.
         if self.value("log_dirs").is_some() {
             self.settings.remove("log_dir");
         }
@@ -375,7 +378,7 @@ impl FromKafka {
         listed.is_some_and(|listed| Path::new(listed[0]) == Path::new(path))
     }
 
-    /// The directories of `log.dirs`, at least one. That of the metadata log comes first.
+    /// The directories of `log.dirs`, at least one, with the metadata log directory first.
     fn directories<'g>(&self, given: &'g Given) -> Result<Vec<&'g str>, ConfigError> {
         let mut directories: Vec<_> =
             given.value.split(',').map(str::trim).filter(|path| !path.is_empty()).collect();
@@ -399,7 +402,8 @@ impl FromKafka {
         Ok(directories)
     }
 
-    /// The address of the listener PLAINTEXT, which old files tell clients without `advertised.listeners`.
+    /// Translates the legacy `advertised.host.name` and `advertised.port`, which apply to the PLAINTEXT
+    /// listener if `advertised.listeners` is unset.
     fn translate_advertised(&mut self, port: &str, merged: &mut Merged) -> Result<(), ConfigError> {
         let Some(host) =
             self.value("advertised_host_name").filter(|_| self.value("advertised_listeners").is_none())
@@ -423,7 +427,7 @@ impl FromKafka {
         merged.apply(&host.origin, setting, &format!("{scheme}{}:{port}", host.value))
     }
 
-    /// Kafka has two names for it, and -1 is its default.
+    /// Reconciles the synonyms `node.id` and `broker.id`. Their default, -1, counts as unset.
     fn translate_id(&self, merged: &mut Merged) -> Result<(), ConfigError> {
         let chosen = |name| self.value(name).filter(|given| given.value != "-1");
         match (chosen("node_id"), chosen("broker_id")) {
@@ -436,7 +440,7 @@ impl FromKafka {
         }
     }
 
-    /// The value as this broker takes it.
+    /// Converts a value to the form that this broker accepts.
     fn value_here(&mut self, given: &Given, controllers: &[String]) -> Result<String, ConfigError> {
         self.resolved(given)?;
         match given.name.as_str() {
@@ -448,7 +452,7 @@ impl FromKafka {
                     .replace("://:", &format!("://{}:", host_name())))
             }
             name if name.ends_with("ssl_enabled_protocols") => {
-                // Older ones are in many files, and nobody gains by them.
+                // Many files still list obsolete versions, which are safe to drop.
                 let known =
                     |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
                 Ok(given.value.split(',').map(str::trim).filter(known).collect::<Vec<_>>().join(","))
@@ -457,9 +461,9 @@ impl FromKafka {
         }
     }
 
-    /// Applies and checks what depends on the whole configuration.
+    /// Runs the translations and checks that depend on the fully merged configuration.
     pub(super) fn settle(&mut self, merged: &mut Merged, problems: &mut Vec<ConfigError>) {
-        // An error here is reported with the other contradictions.
+        // An error here is reported with the other conflicts.
         let Ok(listeners) = merged.config.client_listeners() else { return };
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());
         let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
@@ -510,7 +514,8 @@ impl FromKafka {
         self.unused.sort_by(|a, b| a.given.name.cmp(&b.given.name));
     }
 
-    /// What is said of the unused settings when the broker starts: one line for all that have no meaning, and one for each that nobody knows.
+    /// The messages to log at startup: one line for all inapplicable settings, one for each unknown setting,
+    /// and the warnings.
     pub fn notes(&self) -> Vec<String> {
         let (unknown, known): (Vec<_>, Vec<_>) = self.unused.iter().partition(|unused| unused.is_unknown);
         let names: Vec<_> = known.iter().map(|unused| unused.given.written.as_str()).collect();
@@ -527,7 +532,7 @@ impl FromKafka {
     }
 }
 
-/// Whether the data directory has been used. What is wrong with it is reported when it is opened.
+/// Whether the data directory has been used. Errors are reported later, when it is opened.
 fn has_data(config: &Config) -> bool {
     !matches!(identity::read(&config.data_dir), Ok(None))
 }
@@ -536,7 +541,7 @@ fn unused(given: &Given, reason: &str) -> Unused {
     Unused { given: given.clone(), reason: reason.to_owned(), is_unknown: false }
 }
 
-/// Named as Kafka names it, because that is what the file is in.
+/// The suggestion uses Kafka's spelling, to match the rest of the file.
 fn unknown(mut given: Given) -> Unused {
     given.written = shown_if_unknown(&given.written);
     let kafkas = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);

@@ -1,18 +1,17 @@
-//! Kafka's settings that are not used here: those without a meaning, and those that would be dangerous to ignore. `docs/from-kafka.md` has the same tables.
+//! Unsupported Kafka settings: those that do not apply to this broker, and those that would be dangerous to
+//! ignore. `docs/from-kafka.md` has the same tables.
 
-/// Names, each with what follows if it ends in `*`.
+/// Setting names. A trailing `*` matches any suffix.
 type Names = &'static [&'static str];
 
-/// What is said about some names, and the names.
+/// Settings that are ignored for the same reason.
 #[derive(Debug)]
 pub struct Group {
-    /// Why they are not used.
     pub reason: &'static str,
-    /// Kafka's names.
     pub names: Names,
 }
 
-/// Settings that are named and passed over.
+/// Settings that are reported and ignored.
 pub static WITHOUT_MEANING: &[Group] = &[
     Group {
         reason: "ZooKeeper is not used. Brokers on one machine with the same zookeeper.connect on localhost form a cluster; a cluster across machines requires controller.quorum.voters and cluster.secret.file",
@@ -193,7 +192,7 @@ pub static WITHOUT_MEANING: &[Group] = &[
     },
 ];
 
-/// Variables of container images that are about the image, not about the broker.
+/// Variables that configure the container image rather than the broker.
 pub static OF_IMAGES: &[Group] = &[
     Group {
         reason: "the broker does not use a JVM; it reads only the paths of the JAAS file and of krb5.conf from its options",
@@ -219,10 +218,9 @@ pub static OF_IMAGES: &[Group] = &[
     },
 ];
 
-/// When a setting cannot be passed over.
+/// The condition under which a setting must not be ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Matters {
-    /// Always.
     Always,
     /// If a listener has TLS.
     WithTls,
@@ -233,20 +231,18 @@ pub enum Matters {
 /// Settings that would be dangerous to ignore.
 #[derive(Debug)]
 pub struct Refusal {
-    /// Kafka's names.
     pub names: Names,
-    /// When that is so.
     pub matters: Matters,
-    /// Whether this value asks for nothing that is missing here.
+    /// Whether a value requires no unsupported feature.
     pub is_harmless: fn(&str) -> bool,
-    /// What is missing, and what to do.
+    /// The unsupported feature and the remedy.
     pub reason: &'static str,
 }
 
 const NO_CLASSES: &str =
     "Java plugins are not supported, and ignoring this one would lift the restrictions that it enforces";
 
-/// They come first: some of them would fall under a pattern of [`WITHOUT_MEANING`], too.
+/// Checked first, because some of these names also match a pattern in [`INAPPLICABLE`].
 pub static REFUSED: &[Refusal] = &[
     Refusal {
         names: &[

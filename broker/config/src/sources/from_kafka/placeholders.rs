@@ -9,7 +9,8 @@ use crate::settings::secrets::is_secret;
 use crate::sources::ConfigError;
 
 impl FromKafka {
-    /// Resolves all values. A problem counts only if its setting is used: see [`FromKafka::resolved`].
+    /// Resolves all values. An error is only reported if its setting is used: see
+    /// [`KafkaTranslation::resolved`].
     pub(super) fn resolve_values(&mut self) {
         let providers = Providers::declared(|name| Some(self.settings.get(&canonical(name))?.value.as_str()));
         for given in self.settings.values_mut() {
@@ -34,7 +35,7 @@ impl FromKafka {
         self.unresolved.get(&given.name).map_or(Ok(&given.value), |reason| Err(refused(given, reason)))
     }
 
-    /// Reports the placeholders that may be part of a real value, or that stand in a setting which the broker can do without.
+    /// Reports placeholders that could also be part of a real value, or that occur in an optional setting.
     pub(super) fn check_remaining_placeholders(&mut self, config: &Config, problems: &mut Vec<ConfigError>) {
         for given in self.settings.clone().values() {
             let is_used = match given.name.as_str() {
@@ -66,7 +67,7 @@ pub(super) fn advice(placeholder: &str, setting: &str) -> String {
         }
         _ => "replace it with the value".to_owned(),
     };
-    // What looks like a placeholder may be part of a password.
+    // An apparent placeholder may be part of a password.
     let shown = if is_secret(setting) { "" } else { placeholder };
     format!("{}; {remedy}", format!("it contains an unexpanded placeholder {shown}").trim_end())
 }
@@ -83,7 +84,8 @@ pub(super) fn find<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
     forms.into_iter().find_map(|(open, close)| between(value, open, close)).or_else(variable)
 }
 
-/// What [`find`] leaves: `((HOST))`, `__HOST__` and `%HOST%`, and any placeholder among ZooKeeper servers and super users.
+/// Finds the forms that [`find`] skips: `((HOST))`, `__HOST__` and `%HOST%`, and any placeholder among
+/// ZooKeeper servers and super users.
 fn find_remaining<'v>(value: &'v str, setting: &str) -> Option<&'v str> {
     let usual = match setting {
         "zookeeper_connect" => find(value, "servers"),

@@ -1,7 +1,7 @@
-//! Which of Kafka's settings about controllers make a cluster here.
+//! Derives the cluster configuration from Kafka's controller settings.
 //!
-//! A node that is its own only controller runs standalone, without a listener for controllers, unless other nodes could join it as they would in Kafka.
-//! In a cluster, the controllers' listener is the internal one.
+//! A node that is the only controller runs standalone, without a controller listener, unless other nodes
+//! could join it as they would in Kafka. In a cluster, the controller listener becomes the internal listener.
 
 use super::{FromKafka, Given, has_data, refused, unused};
 use crate::identity;
@@ -17,7 +17,7 @@ const ORIGIN: &str = "Kafka's controller.listener.names";
 const OF_BROKERS: &str = "Kafka's inter-broker listener";
 const ONLY_ONE: &str = "this node is the only controller, and runs standalone";
 
-/// Named addresses without those of some listeners.
+/// Removes the given listeners from a list of named addresses.
 pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
     let is_other = |address: &&str| {
         let name = address.split("://").next().unwrap_or_default().trim();
@@ -26,14 +26,14 @@ pub(super) fn without(addresses: &str, listeners: &[String]) -> String {
     addresses.split(',').filter(is_other).collect::<Vec<_>>().join(",")
 }
 
-/// The host that the clients of a listener are told.
+/// The host advertised to the clients of a listener.
 pub(super) fn advertised_host(listener: &Listener) -> String {
     let address = listener.advertise.as_ref().unwrap_or(&listener.listen);
     if address.is_wildcard() { host_name() } else { address.host.clone() }
 }
 
 impl FromKafka {
-    /// The names of the listeners for controllers.
+    /// The names in `controller.listener.names`.
     pub(super) fn controller_listeners(&self) -> Vec<String> {
         let names = self.value("controller_listener_names").map_or("", |given| &given.value);
         names.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
@@ -44,7 +44,7 @@ impl FromKafka {
         read.unwrap_or_default().0
     }
 
-    /// Where this node listens for controllers.
+    /// The address of this node's controller listener.
     fn controller_address(&self) -> Option<HostPort> {
         self.controller_address_in("listeners")
     }
@@ -55,7 +55,7 @@ impl FromKafka {
         self.addresses(setting).into_iter().find(|(name, _)| is_one(name)).map(|(_, address)| address)
     }
 
-    /// Whether clients have a listener here: a node that is a controller only has none in Kafka.
+    /// Whether `listeners` has only controller listeners, as on a controller-only node in Kafka.
     pub(super) fn is_for_controllers_only(&self) -> bool {
         let given = self.value("listeners");
         given.is_some_and(|given| without(&given.value, &self.controller_listeners()).is_empty())
@@ -74,7 +74,7 @@ impl FromKafka {
         listeners
     }
 
-    /// The protocol of each listener for controllers; none where the map does not name it.
+    /// The protocol of each controller listener; `None` if the protocol map has no entry for it.
     fn controller_protocols(&self, config: &Config) -> Vec<Option<SecurityProtocol>> {
         let names = self.controller_listeners();
         names
@@ -90,14 +90,14 @@ impl FromKafka {
             && protocols.into_iter().flatten().all(|protocol| protocol == SecurityProtocol::Plaintext)
     }
 
-    /// Whether the configuration itself says that controllers need no authentication, and secures nothing else.
+    /// Whether the controller listeners are explicitly PLAINTEXT, and nothing else is secured.
     fn is_explicitly_open(&self, config: &Config) -> bool {
         let protocols = self.controller_protocols(config);
         !protocols.is_empty() && !protocols.contains(&None) && self.secures_nothing(config)
     }
 
-    /// Whether a node that is the only controller, at `voter`, opens its internal listener. A directory that was standalone stays so, unless a setting of this
-    /// broker asks for a cluster.
+    /// Whether a node that is the only controller, at `voter`, opens its internal listener. A standalone data
+    /// directory stays standalone, unless a native setting requests a cluster.
     fn expects_other_nodes(&self, config: &Config, voter: &HostPort) -> bool {
         if config.cluster_standalone {
             return false;
@@ -113,7 +113,8 @@ impl FromKafka {
         if was_clustered == Some(false) || !self.is_explicitly_open(config) {
             return false;
         }
-        // The internal listener gives full access, so it is opened only where clients on other hosts have that anyway.
+        // The internal listener gives full access, so it is opened only where clients on other hosts have
+        // that anyway.
         let is_public =
             config.client_listeners().unwrap_or_default().iter().any(|one| !one.listen.is_loopback());
         let can_listen =
@@ -166,7 +167,7 @@ impl FromKafka {
             return self.settle_cluster_authentication(merged);
         }
         if has_both_roles {
-            // In whatever order they were given.
+            // Normalizes the order of the roles.
             config.process_roles = ProcessRoles::default();
         }
         Ok(())
@@ -179,7 +180,7 @@ impl FromKafka {
         }
     }
 
-    /// A new broker cannot tell a standalone controller from one that is down.
+    /// A new broker cannot distinguish a standalone controller from one that is down.
     fn warn_of_standalone_controller(&mut self, config: &Config) {
         let controllers = match config.controller_quorum_voters.0.len() {
             0 => config.controller_quorum_bootstrap_servers.0.len(),
@@ -203,7 +204,8 @@ impl FromKafka {
         }
         let outcome =
             if self.is_explicitly_open(config) { Ok(()) } else { Err(self.missing_protocol(given, config)) };
-        // Also after an error, which replaces the general one about the secret.
+        // Also applied on error, so that the specific error replaces the generic one about the missing
+        // secret.
         merged.apply(ORIGIN, SETTING, "none")?;
         outcome
     }
@@ -229,7 +231,7 @@ impl FromKafka {
             return Ok(());
         }
         if merged.config.process_roles.controller() {
-            // No list of voters has the address of a controller that joins by itself.
+            // A controller that auto-joins is not in the voter list, so it must advertise its address.
             if merged.config.controller_quorum_auto_join_enable
                 && let Some(address) =
                     self.controller_address_in("advertised_listeners").or(self.controller_address())
@@ -258,7 +260,8 @@ impl FromKafka {
         })
     }
 
-    /// Where to listen if the node's voter address is an advertised host that it cannot use: a Docker host's, or a name that resolves to loopback only here.
+    /// The bind address for a node that cannot bind its advertised voter host: a Docker host's address, or a
+    /// name that resolves to loopback only locally.
     fn address_behind_voter(&self, config: &Config) -> Option<HostPort> {
         let voter = config.voter_address().filter(|voter| !voter.is_loopback())?;
         let mut listeners = self.listeners_by_preference(config).into_iter();
@@ -268,7 +271,7 @@ impl FromKafka {
         (!is_usable).then_some(HostPort { host: listener.listen.host, port: voter.port })
     }
 
-    /// The address, if it is that of this node's own listener for controllers.
+    /// Parses the address, if it refers to this node's controller listener.
     fn own_address(&self, text: &str) -> Option<HostPort> {
         let (address, own) = (HostPort::read(text).ok()?, self.controller_address()?);
         let mut hosts =

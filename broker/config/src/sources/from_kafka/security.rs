@@ -1,4 +1,5 @@
-//! Security settings in Kafka's files and variables: each is applied with Kafka's meaning or refused, never skipped.
+//! Security settings in Kafka's files and variables. Each is either applied with Kafka's meaning or rejected,
+//! never ignored.
 
 use super::names::Matters;
 use super::{FromKafka, Given, refused};
@@ -46,7 +47,7 @@ pub(crate) const PROTOCOL_SETTINGS: [&str; 2] = ["listeners", "listener_security
 
 pub(crate) const AUTHORIZER: &str = "authorizer_class_name";
 
-/// What a Compose file makes of `${A},${B}` when neither is set.
+/// Whether a list has only empty entries, like a Compose file's `${A},${B}` when neither is set.
 pub(crate) fn is_empty_list(value: &str) -> bool {
     value.split(',').all(|entry| entry.trim().is_empty())
 }
@@ -55,7 +56,7 @@ pub(super) fn is_broker_only(name: &str) -> bool {
     BROKER_ONLY.contains(&name) || is_listener_setting(name)
 }
 
-/// Whether it is `listener.name.NAME.` and a setting that a listener may have.
+/// Whether the name is `listener.name.NAME.` followed by a per-listener setting.
 pub(super) fn is_listener_setting(name: &str) -> bool {
     name.strip_prefix("listener_name_").and_then(split_listener_key).is_some()
 }
@@ -76,7 +77,8 @@ pub(super) fn misspelled(name: &str) -> Option<&'static str> {
     known.find(is_near).filter(|_| find(name).is_none())
 }
 
-/// Kafka's name for the variables `KAFKA_TLS_CLIENT_AUTH` and `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` of bitnami/kafka.
+/// Kafka's name for the variables `KAFKA_TLS_CLIENT_AUTH` and `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` of
+/// bitnami/kafka.
 pub(super) fn of_bitnami(name: &str) -> Option<String> {
     match name.strip_prefix("tls_")?.strip_suffix("client_auth")? {
         "" => Some(CLIENT_AUTH.to_owned()),
@@ -84,7 +86,7 @@ pub(super) fn of_bitnami(name: &str) -> Option<String> {
     }
 }
 
-/// When it is dangerous to ignore an unknown name; none if it has nothing to do with security.
+/// The condition under which an unknown name is dangerous to ignore; `None` if it is unrelated to security.
 pub(super) fn danger_of_unknown(given: &Given) -> Option<Matters> {
     let meant = misspelled(&given.name);
     let name = meant.unwrap_or(&given.name);
@@ -105,10 +107,8 @@ pub(super) fn danger_of_unknown(given: &Given) -> Option<Matters> {
     }
 }
 
-/// Variables have no order, so two for one security setting have to agree.
-///
-/// # Errors
-/// They do not.
+/// Fails if two variables give a security setting different values. Variables have no order, so neither can
+/// take precedence.
 pub(crate) fn check_conflicts(variables: &[Given]) -> Result<(), ConfigError> {
     for (index, given) in variables.iter().enumerate().filter(|(_, given)| is_security_setting(&given.name)) {
         let conflicts = |other: &&Given| other.name == given.name && !has_same_value(other, given);
@@ -122,7 +122,7 @@ pub(crate) fn check_conflicts(variables: &[Given]) -> Result<(), ConfigError> {
 /// Whether two values of one setting mean the same, as `none` and `NONE` do.
 fn has_same_value(one: &Given, other: &Given) -> bool {
     let parsed = |given: &Given| {
-        // A listener's own settings are kept as text.
+        // Per-listener settings are stored unparsed, so compare them as the broker-wide setting.
         let name = if given.name.ends_with(CLIENT_AUTH) { CLIENT_AUTH } else { &given.name };
         let mut merged = Merged::default();
         merged.apply(&given.origin, name, &given.value).ok().map(|()| merged.config)
@@ -130,10 +130,10 @@ fn has_same_value(one: &Given, other: &Given) -> bool {
     one.value == other.value || parsed(one).is_some_and(|config| Some(config) == parsed(other))
 }
 
-/// Variables of Kafka are not used beside a `broker.toml`.
+/// Checks the `KAFKA_*` variables that are ignored because a `broker.toml` is used.
 ///
 /// # Errors
-/// One of them asks for security that differs from what is configured.
+/// A variable has a security setting that differs from the configured one.
 pub(crate) fn check_beside_own_file(variables: &[Given], merged: &Merged) -> Result<(), ConfigError> {
     let is_for_broker = |given: &&Given| {
         is_broker_only(&given.name)
@@ -154,7 +154,8 @@ pub(crate) fn check_beside_own_file(variables: &[Given], merged: &Merged) -> Res
     Err(refused(given, &reason))
 }
 
-/// The variable that asks for a client listener with TLS or SASL, if no configured listener has that protocol.
+/// The variable that requests a client listener with TLS or SASL, if no configured listener has that
+/// protocol.
 fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'v Given> {
     let variable = |name: &str| variables.iter().find(|given| given.name == name && !given.value.is_empty());
     let [listeners, map] = PROTOCOL_SETTINGS.map(variable);
@@ -162,7 +163,7 @@ fn of_missing_protocol<'v>(variables: &'v [Given], merged: &Merged) -> Option<&'
     let configured = merged.config.client_listeners().ok()?;
     let mut applied = merged.clone();
     if let Some(map) = map {
-        // What an invalid map asks for is unknown.
+        // An invalid map could request any protocol.
         if applied.apply(&map.origin, &map.name, &map.value).is_err() {
             return Some(map);
         }
@@ -194,7 +195,8 @@ impl FromKafka {
         }
     }
 
-    /// In Kafka an unprefixed `ssl.client.auth` does not apply to SASL_SSL listeners (KIP-684). One from a flag or a `BROKER_` variable does.
+    /// In Kafka an unprefixed `ssl.client.auth` does not apply to SASL_SSL listeners (KIP-684). One from a
+    /// flag or a `BROKER_` variable does.
     pub(super) fn settle_client_auth(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         let is_kafkas = merged.origins.get(CLIENT_AUTH) == self.client_auth_origin.as_ref();
         if !is_kafkas || merged.config.ssl_client_auth == ClientAuth::None {
@@ -218,7 +220,8 @@ impl FromKafka {
         Ok(())
     }
 
-    /// Where Kafka would encrypt the traffic between brokers or to controllers, cluster links require encryption.
+    /// Where Kafka would encrypt the traffic between brokers or to controllers, cluster links require
+    /// encryption.
     pub(super) fn settle_cluster_tls(&mut self, merged: &mut Merged) -> Result<(), ConfigError> {
         if merged.origins.contains_key("cluster_tls") {
             return Ok(());

@@ -1,4 +1,5 @@
-//! PEM text without line continuations in a properties file. Each of its lines reads as an unknown setting, whose name would be logged.
+//! PEM text without line continuations in a properties file. Each of its lines reads as an unknown setting,
+//! whose name would be logged.
 
 use protocol::redact::is_base64;
 

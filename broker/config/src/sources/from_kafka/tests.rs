@@ -1,3 +1,4 @@
+//! Tests of the translation of Kafka's `server.properties` and container variables.
 mod clusters;
 mod credentials;
 mod images;
@@ -16,7 +17,7 @@ fn from_variables(text: &str) -> Result<Loaded, ConfigError> {
 }
 
 fn from_both(file: &str, variables: &str) -> Result<Loaded, ConfigError> {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("server.properties");
     std::fs::write(&path, file).expect("written");
     read(Some(&path), environment(variables), &[])
@@ -27,9 +28,9 @@ fn environment(text: &str) -> impl Iterator<Item = (OsString, OsString)> {
     variables.map(|(name, value)| (name.into(), value.into()))
 }
 
-/// A data directory of node 1, with more lines in its `meta.properties`.
+/// A data directory of node 1, with `extra` appended to its `meta.properties`.
 fn used_directory(more: &str) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let identity = format!("version=1\ncluster.id=ASNFZ4mrze_-3LqYdlQyEA\nnode.id=1\n{more}");
     std::fs::write(dir.path().join("meta.properties"), identity).expect("written");
     dir
@@ -40,7 +41,7 @@ fn notes(loaded: &Loaded) -> String {
 }
 
 fn refusal(outcome: Result<Loaded, ConfigError>) -> String {
-    outcome.expect_err("refused").to_string()
+    outcome.expect_err("rejected").to_string()
 }
 
 fn unused_names(loaded: &Loaded) -> Vec<&str> {
@@ -127,7 +128,7 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
     assert_eq!(config.cluster_listen, Some(HostPort { host: "0.0.0.0".into(), port: 9093 }));
     assert_eq!(config.controller_quorum_voters.0.len(), 2);
     assert!(refusal(node(1, "")).contains("set cluster.secret.file"));
-    // Nothing else than a cluster, either.
+    // A node with a single role is always part of a cluster.
     for other in [
         "process.roles=controller\nnode.id=1\ncontroller.quorum.voters=1@a:9093",
         "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@a:9093",
@@ -147,7 +148,7 @@ fn the_listener_for_controllers_is_the_internal_one_of_a_cluster() {
 
 #[test]
 fn an_id_that_is_not_given_is_chosen_and_kept() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let id = |lines: &str| {
         let text = format!("log.dirs={}\n{lines}", dir.path().display());
         from_file(&text).unwrap().merged.config.node_id
@@ -289,7 +290,7 @@ fn variables_of_clients_and_services_called_kafka_configure_no_broker() {
 
 #[test]
 fn variables_of_kafka_beat_its_file_and_do_not_count_beside_an_own_one() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let file = |name: &str, text: &str| {
         let path = dir.path().join(name);
         std::fs::write(&path, text).expect("written");
@@ -305,7 +306,7 @@ fn variables_of_kafka_beat_its_file_and_do_not_count_beside_an_own_one() {
 
 #[test]
 fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let partitions = |name: &str, text: &str| {
         let path = dir.path().join(name);
         std::fs::write(&path, text).expect("written");
@@ -327,7 +328,7 @@ fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
 }
 
 fn refusal_of(outcome: Result<i32, ConfigError>) -> String {
-    outcome.expect_err("refused").to_string()
+    outcome.expect_err("rejected").to_string()
 }
 
 #[test]

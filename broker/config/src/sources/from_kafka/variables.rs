@@ -1,8 +1,8 @@
-//! Variables `KAFKA_…`, by which Kafka's container images are configured: those of apache/kafka, confluentinc/cp-kafka and wurstmeister/kafka are
-//! `KAFKA_LOG_DIRS`, those of bitnami/kafka `KAFKA_CFG_LOG_DIRS`.
+//! The `KAFKA_*` variables of Kafka's container images: `KAFKA_LOG_DIRS` in apache/kafka,
+//! confluentinc/cp-kafka and wurstmeister/kafka, and `KAFKA_CFG_LOG_DIRS` in bitnami/kafka.
 //!
-//! Clients and tools have variables that begin like them, also on machines where nobody thinks of an image. So none counts unless one of them can only be meant
-//! for a broker: see [`Scope`].
+//! Clients and tools use the same prefix, also outside containers. So the variables are ignored unless at
+//! least one of them can only be meant for a broker: see [`Scope`].
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,13 @@ use super::{Given, OF_START_SCRIPTS, is_setting_of_kafka, security, without_mean
 use crate::settings::names::{canonical, find};
 use crate::sources::environment::is_of_others;
 
-/// Folders in which the images keep their data: the first at which a volume is mounted is used if no variable names another.
+/// The images' data volumes, each with its data subdirectory. The first mounted one is used unless a variable
+/// names another directory.
 const VOLUMES: [(&str, &str); 3] =
     [("/bitnami/kafka", "data"), ("/var/lib/kafka/data", ""), ("/kafka", "kafka-logs")];
 
-/// Volumes one level above or below, and Kafka's default directories. Releases up to 0.2.0 ignored them, so they apply only if the default directory has no data.
+/// Volumes one level above or below, and Kafka's default directories. Releases up to 0.2.0 ignored them, so
+/// they apply only if the default directory has no data.
 const OUTER_VOLUMES: [(&str, &str); 5] = [
     ("/bitnami/kafka/data", ""),
     ("/bitnami", "kafka/data"),
@@ -24,7 +26,7 @@ const OUTER_VOLUMES: [(&str, &str); 5] = [
     ("/tmp/kraft-combined-logs", ""),
 ];
 
-/// How names begin that clients have, too, or that say nothing of a broker.
+/// Prefixes of names that clients also use, or that do not indicate a broker.
 const OF_CLIENTS_TOO: [&str; 18] = [
     "client_",
     "compression_",
@@ -46,10 +48,10 @@ const OF_CLIENTS_TOO: [&str; 18] = [
     "transaction_timeout",
 ];
 
-/// Of the images, and nobody's setting.
+/// Variables of the images that are not settings.
 const OF_NO_INTEREST: [&str; 6] = ["home", "version", "user", "group", "scala_version", "volume_dir"];
 
-/// Settings that identify a node or say where it listens.
+/// Settings that identify a node or its addresses.
 const OF_A_NODE: [&str; 10] = [
     "advertised_host_name",
     "advertised_listeners",
@@ -63,17 +65,18 @@ const OF_A_NODE: [&str; 10] = [
     "process_roles",
 ];
 
-/// What variables are meant for. The highest scope of any of them holds for all.
+/// The intended target of a variable. The highest scope of any variable applies to all of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// Clients have them too. They are not used.
+    /// Also used by clients. Ignored.
     #[default]
     Clients,
-    /// Kafka's tools have them too, and they set nothing here: `KAFKA_HEAP_OPTS`. They are used only beside a `server.properties`.
+    /// Also used by Kafka's tools, and not settings of this broker: `KAFKA_HEAP_OPTS`. Read only together
+    /// with a `server.properties`.
     Tools,
-    /// They are settings of a broker, and leave the default address alone.
+    /// Broker settings that leave the default listen address unchanged.
     Settings,
-    /// They describe a broker of Kafka, which by default listens on all addresses.
+    /// A complete Kafka broker, which listens on all interfaces by default.
     Broker,
 }
 
@@ -99,7 +102,7 @@ impl Scope {
         }
     }
 
-    /// An unknown security setting of a broker is not skipped.
+    /// An unknown name that looks like a broker's security setting must not be skipped.
     fn of_unknown(given: &Given) -> Scope {
         let is_of_broker = !given.is_plain_variable()
             || given.name.contains("client_auth")
@@ -112,7 +115,7 @@ impl Scope {
     }
 }
 
-/// Whether this variable made release 0.2.0 read all `KAFKA_` variables, and is no mere option of a tool.
+/// Whether this variable made release 0.2.0 read all `KAFKA_` variables, and is not just an option of a tool.
 pub(super) fn is_specific_to_brokers(given: &Given) -> bool {
     let is_of_clients_too =
         given.is_plain_variable() && OF_CLIENTS_TOO.iter().any(|start| given.name.starts_with(start));
@@ -122,24 +125,25 @@ pub(super) fn is_specific_to_brokers(given: &Given) -> bool {
         && Scope::of_known(given) >= Scope::Settings
 }
 
-/// The settings in variables, and the names of those that are none.
+/// The classified `KAFKA_*` variables.
 #[derive(Debug, Default)]
 pub struct Variables {
-    /// In the order of their names.
+    /// Known settings, sorted by name.
     pub settings: Vec<Given>,
-    /// The listeners that follow from the advertised ones. Those of a file take precedence.
+    /// The listeners derived from the advertised ones. Listeners in a file take precedence.
     pub default_listeners: Option<Given>,
-    /// Begin like settings.
+    /// Variables that have the prefix but match no setting.
     pub unknown: Vec<Given>,
     /// Settings that are not used because all variables may be a client's.
     pub of_clients: Vec<Given>,
-    /// What they are meant for.
+    /// The highest scope of any variable.
     pub scope: Scope,
-    /// The same without `KAFKA_*CLIENT_AUTH*`, which is never skipped but may be a client's. It decides on `KAFKA_HOST_NAME` and `KAFKA_PORT`.
+    /// Like `scope`, but excluding `KAFKA_*CLIENT_AUTH*`, which is never skipped but may be a client's.
+    /// Determines whether `KAFKA_HOST_NAME` and `KAFKA_PORT` apply.
     pub address_scope: Scope,
 }
 
-/// Picks out the settings; there are none if all may be a client's.
+/// Extracts the settings from the environment. There are none if all variables may be a client's.
 pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Variables {
     let mut found = Variables::default();
     for (variable, value) in environment {
@@ -179,7 +183,7 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
         return Variables { of_clients: found.settings, ..Variables::default() };
     }
     found.settings.sort_by(|a, b| a.name.cmp(&b.name));
-    // Those images listen where they advertise.
+    // Images without the `CFG_` prefix derive missing listeners from the advertised ones.
     let value_of = |name: &str| found.settings.iter().find(|given| given.name == name);
     if value_of("listeners").is_none()
         && let Some(advertised) = value_of("advertised_listeners")
@@ -197,7 +201,8 @@ pub fn read<'e>(environment: impl Iterator<Item = &'e (String, OsString)>) -> Va
     found
 }
 
-/// The volume of the image whose place this broker has taken. Without `has_variables`, releases up to 0.2.0 ignored all of them.
+/// The data directory on a volume of the Kafka image that this broker replaces. Without `has_variables`,
+/// releases up to 0.2.0 ignored all such volumes.
 pub fn volume(is_mounted: impl Fn(&Path) -> bool, has_data: bool, has_variables: bool) -> Option<PathBuf> {
     let (volume, folder) = VOLUMES
         .iter()

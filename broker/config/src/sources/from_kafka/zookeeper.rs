@@ -9,10 +9,11 @@ use crate::settings::Config;
 use crate::settings::listeners::Listener;
 use crate::sources::{ConfigError, DEFAULTS, FIRST_CHOSEN_ID};
 
-/// The suggested internal port is this plus the last two digits of the broker's id, because brokers may share a host. Client listeners are rare in this range.
+/// The suggested internal port is this plus the last two digits of the broker's id, because brokers may share
+/// a host. Client listeners are rare in this range.
 const INTERNAL_PORT_BASE: u16 = 9700;
 
-/// The port, if all the addresses of `zookeeper.connect` are this machine's.
+/// The first port in `zookeeper.connect`, if all its hosts are loopback addresses.
 pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
     let addresses = zookeeper_connect.split('/').next()?.split(',').map(str::trim);
     let mut port = None;
@@ -34,7 +35,7 @@ pub fn chroot_of(zookeeper_connect: &str) -> &str {
     zookeeper_connect.find('/').map_or("", |start| zookeeper_connect[start..].trim_end_matches('/'))
 }
 
-/// Whether it is like `kafka1` or `broker-0.example.com`, or ends in the broker's id.
+/// Whether the host name is like `kafka1` or `broker-0.example.com`, or ends in the broker's id.
 fn is_numbered(host: &str, id: i32) -> bool {
     let label = host.split('.').next().unwrap_or_default().to_ascii_lowercase();
     let stem = label.trim_end_matches(|next: char| next.is_ascii_digit());
@@ -58,7 +59,7 @@ fn has_private_tmp(mountinfo: &str) -> bool {
 }
 
 impl FromKafka {
-    /// The setting that asks for more than one replica, as `name=value`.
+    /// The first setting that requires more than one replica, as `name=value`.
     pub(super) fn replication_evidence(&self) -> Option<String> {
         self.above_one(&[
             "default_replication_factor",
@@ -75,7 +76,7 @@ impl FromKafka {
         Some(format!("{}={}", given.written, given.value))
     }
 
-    /// Brokers that would have met in ZooKeeper must not each start a cluster of their own.
+    /// Brokers that would have formed a cluster through ZooKeeper must not each start a separate one.
     pub(super) fn check_zookeeper_member(&self, config: &Config) -> Result<(), ConfigError> {
         let Some(given) = self.value("zookeeper_connect") else { return Ok(()) };
         let is_decided =
@@ -95,14 +96,16 @@ impl FromKafka {
         ))
     }
 
-    /// Brokers with a ZooKeeper on localhost find each other through the temporary directory, if they share it.
+    /// Brokers with a ZooKeeper on localhost find each other through the temporary directory, if they share
+    /// it.
     fn finds_neighbours(&self, connect: &Given) -> bool {
         port_of(&connect.value).is_some()
             && !self.has_own_container(connect)
             && !has_private_tmp(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
     }
 
-    /// Whether this is the broker's image, or another container that is configured like one. Several brokers with files may share a development container.
+    /// Whether this is the broker's image, or another container that is configured like one. Several brokers
+    /// with files may share a development container.
     fn has_own_container(&self, connect: &Given) -> bool {
         let is_container = || {
             self.environment.contains_key("KUBERNETES_SERVICE_HOST")

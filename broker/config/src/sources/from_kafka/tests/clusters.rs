@@ -1,4 +1,4 @@
-//! Which configurations form a cluster, and which are told what to add.
+//! Tests of which configurations form a cluster, and of the remedies that are suggested for the others.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Who can log in, and whether ACLs apply.
+//! Tests of the translation of credentials, and of whether ACLs apply.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn with_jaas(properties: &str, jaas: &str, variables: &str) -> Result<Loaded, Co
     )
 }
 
-/// Also checks that the broker says which it is.
+/// Returns whether ACLs are enforced, and asserts that a warning reports it.
 fn enforces_acls(loaded: Result<Loaded, ConfigError>) -> bool {
     let loaded = loaded.unwrap();
     let enforces = loaded.merged.config.authorizer_rules().is_some();
@@ -67,7 +67,7 @@ fn only_logins_that_the_last_release_could_not_use_get_kafkas_authorizer() {
         );
     }
     let jaas = format!("KafkaServer {{ {users} }};");
-    // The release ignored KAFKA_OPTS beside a file, and rejected it among a broker's variables.
+    // Release 0.2.0 ignored KAFKA_OPTS with a properties file, and rejected it among a broker's variables.
     assert!(enforces_acls(with_jaas(
         &format!("{mixed}\nsuper.users=User:ann"),
         &jaas,

@@ -1,4 +1,4 @@
-//! Variables on which Kafka's images disagree.
+//! Tests of the variables on which Kafka's images disagree.
 
 use super::*;
 
