@@ -1,11 +1,10 @@
-//! The run's clock: nanoseconds since its start, with a fixed place in wall-clock time.
+//! The run's clock: nanoseconds since the start of the run, anchored to wall-clock time.
 //!
-//! The wall clock is read once; afterwards only the monotonic clock counts, so that a step of the wall clock in the middle of a run
-//! cannot bend latencies.
+//! The wall clock is read only once, so that a clock step during a run cannot distort latencies.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A monotonic clock that knows which moment of wall-clock time its zero is.
+/// A monotonic clock with a known Unix time for its zero.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     zero: Instant,
@@ -25,20 +24,20 @@ impl Clock {
         Instant::now().saturating_duration_since(self.zero).as_nanos() as u64
     }
 
-    /// How long until `at_ns`; zero if it has passed.
+    /// The time remaining until `at_ns`; zero if it has passed.
     #[inline]
     pub fn until(&self, at_ns: u64) -> Duration {
         (self.zero + Duration::from_nanos(at_ns)).saturating_duration_since(Instant::now())
     }
 
-    /// The moment `at_ns` as nanoseconds since 1970.
+    /// Converts `at_ns` to nanoseconds since the Unix epoch.
     #[inline]
     pub fn unix_ns(&self, at_ns: u64) -> u64 {
         self.zero_unix_ns + at_ns
     }
 }
 
-/// The wall clock in ms since 1970.
+/// The wall clock in milliseconds since the Unix epoch.
 pub fn unix_ms() -> u64 {
     since_epoch().as_millis() as u64
 }

@@ -1,4 +1,4 @@
-//! `bench compare`: two results side by side, with ratios, and what makes them hard to compare.
+//! `bench compare`: prints two results side by side, with ratios and warnings about their comparability.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -23,7 +23,7 @@ pub struct CompareArgs {
     json: bool,
 }
 
-/// What a comparison needs of a run's JSON.
+/// The fields of a saved JSON report that a comparison uses.
 #[derive(Debug, Clone, Deserialize)]
 struct Past {
     command: String,
@@ -83,7 +83,7 @@ struct PastLimits {
     ping_pong_p50_ns: f64,
 }
 
-/// Which way is better.
+/// The direction in which a metric improves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Better {
@@ -91,7 +91,6 @@ enum Better {
     Lower,
 }
 
-/// How a figure is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Unit {
@@ -100,19 +99,19 @@ enum Unit {
     Nanoseconds,
 }
 
-/// One figure of both results.
+/// One metric, with its value in both results.
 #[derive(Debug, Clone, Serialize)]
 struct Figure {
-    /// Identifies the figure in JSON output.
+    /// Identifies the metric in JSON output.
     name: String,
-    /// The figure's name in the table.
+    /// The metric's name in the table.
     #[serde(skip)]
     label: String,
     unit: Unit,
     better: Better,
     a: f64,
     b: f64,
-    /// `b / a`; none if one of them is 0.
+    /// `b / a`; `None` if either is 0.
     ratio: Option<f64>,
 }
 
@@ -130,15 +129,15 @@ struct Comparison {
     a: String,
     b: String,
     figures: Vec<Figure>,
-    /// Settings of the load that differ: the runs did not do the same.
+    /// The workload settings that differ between the runs.
     differences: Vec<Difference>,
-    /// What else makes the ratios say less than they seem to.
+    /// Other reasons why the ratios may be misleading.
     warnings: Vec<String>,
 }
 
-/// Which broker and topic a load went to is what a comparison may be about.
+/// Settings that cause no warning, because comparing brokers or topics is often the purpose.
 const MAY_DIFFER: [&str; 2] = ["bootstrap", "topic"];
-/// Machines that differ by more than this are not the same, or not in the same state.
+/// A ratio of hardware limits outside this range indicates a different machine, or one in a different state.
 const SAME_MACHINE: std::ops::RangeInclusive<f64> = 0.8..=1.25;
 
 pub fn run(args: &CompareArgs) -> Result<(), BenchError> {
@@ -206,7 +205,7 @@ impl Unit {
 }
 
 impl Figure {
-    /// What the ratio means; nothing within three percent, which is noise at best.
+    /// Names the better result. Empty for differences of up to 3%, which are noise.
     fn judgement(&self) -> &'static str {
         let Some(ratio) = self.ratio else { return "" };
         match (ratio, self.better) {
@@ -218,7 +217,7 @@ impl Figure {
     }
 }
 
-/// The figures of both results. `prefix` and `label_prefix` precede their names in JSON and in the table.
+/// The metrics of both results. `prefix` and `label_prefix` precede their names in JSON and in the table.
 fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figure> {
     use Better::{Higher, Lower};
     use Unit::{BytesPerSecond, Nanoseconds, RecordsPerSecond};
@@ -243,7 +242,7 @@ fn figures((prefix, label_prefix): (&str, &str), a: &Past, b: &Past) -> Vec<Figu
         (BROKER_CPU, Nanoseconds, Lower, (broker(a), broker(b))),
     ];
     let figure = |(name, unit, better, pair): (&str, Unit, Better, (Option<f64>, Option<f64>))| match pair {
-        // A run that reached nothing must not look as if nobody had asked.
+        // Show a zero if the other result has a value, so that it is not mistaken for a missing measurement.
         (Some(a), Some(b)) if a > 0.0 || b > 0.0 => {
             let ratio = (a > 0.0 && b > 0.0).then(|| b / a);
             let label = match name {
@@ -346,10 +345,10 @@ mod tests {
     use crate::report::Report;
     use crate::report::tests::sample;
 
-    /// A result as a run writes it, read back.
+    /// Round-trips a report through JSON.
     fn past(report: &Report) -> Past {
         serde_json::from_str(&serde_json::to_string(report).expect("plain values"))
-            .expect("what a run writes")
+            .expect("a valid report")
     }
 
     fn compare(a: &Report, b: &Report) -> Comparison {
@@ -477,7 +476,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_no_result_is_named() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("x.json");
         std::fs::write(&path, "{}").expect("writable");
         let error = read(&path).expect_err("not a result").to_string();

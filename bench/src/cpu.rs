@@ -1,4 +1,4 @@
-//! Processor time of this process and of the broker, as the kernel counts it.
+//! CPU time of this process and of the broker, as reported by the kernel.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::error::BenchError;
 
-/// Processor time spent so far.
+/// Cumulative CPU time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct CpuTime {
     user: Duration,
@@ -17,7 +17,8 @@ struct CpuTime {
 
 impl CpuTime {
     fn of_this_process() -> CpuTime {
-        // SAFETY: `rusage` consists of integers, for which zeros are values; the kernel writes that struct and nothing else.
+        // SAFETY: `rusage` consists of integers, so all zeros is a valid value. The kernel writes only to
+        // that struct.
         let usage = unsafe {
             let mut usage: libc::rusage = std::mem::zeroed();
             libc::getrusage(libc::RUSAGE_SELF, &mut usage);
@@ -29,10 +30,10 @@ impl CpuTime {
         CpuTime { user: duration(usage.ru_utime), system: duration(usage.ru_stime) }
     }
 
-    /// Of process `pid`, all its threads together.
+    /// The CPU time of all threads of process `pid`.
     fn of_process(pid: u32) -> io::Result<CpuTime> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        // SAFETY: no memory is passed.
+        // SAFETY: the call takes no pointers.
         let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
         parse_stat(&text, ticks_per_second.max(1) as u64)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "cannot parse its stat file in /proc"))
@@ -50,7 +51,7 @@ impl CpuTime {
     }
 }
 
-/// Fields 14 and 15 of `/proc/PID/stat`; the name in field 2 may hold anything, spaces and parentheses too.
+/// Parses fields 14 and 15 of `/proc/PID/stat`. The name in field 2 may contain spaces and parentheses.
 fn parse_stat(text: &str, ticks_per_second: u64) -> Option<CpuTime> {
     let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace().skip(11);
     let mut time = || {
@@ -60,18 +61,16 @@ fn parse_stat(text: &str, ticks_per_second: u64) -> Option<CpuTime> {
     Some(CpuTime { user: time()?, system: time()? })
 }
 
-/// What a run cost a process.
+/// The CPU usage of a process during a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct CpuCost {
-    /// Seconds in the process's own code.
     pub user_seconds: f64,
-    /// Seconds in the kernel on its behalf.
     pub system_seconds: f64,
-    /// Both, as a share of one core.
+    /// Total CPU time divided by elapsed time.
     pub cores: f64,
-    /// Both, for each record; 0 without records.
+    /// Total CPU time per record; 0 without records.
     pub ns_per_record: f64,
-    /// Both, for each GB of keys and values; 0 without any.
+    /// Total CPU time per GB of keys and values; 0 without any.
     pub seconds_per_gb: f64,
 }
 
@@ -87,23 +86,23 @@ impl CpuCost {
         CpuCost { ns_per_record: ns_per(records), seconds_per_gb: ns_per(payload_bytes), ..self }
     }
 
-    /// Seconds altogether.
+    /// User plus system time.
     pub fn seconds(&self) -> f64 {
         self.user_seconds + self.system_seconds
     }
 }
 
-/// What a run cost this process, and the broker's if they were named.
+/// The CPU usage of this process and, with `--broker-pid`, of the broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct CpuCosts {
     /// The load generator.
     pub generator: CpuCost,
-    /// The broker's processes together.
+    /// The sum over all broker processes.
     pub broker: Option<CpuCost>,
 }
 
 impl CpuCosts {
-    /// The same with what each record and each GB cost.
+    /// Fills in the cost per record and per GB.
     pub fn divided(self, records: u64, payload_bytes: u64) -> CpuCosts {
         CpuCosts {
             generator: self.generator.divided(records, payload_bytes),
@@ -112,7 +111,7 @@ impl CpuCosts {
     }
 }
 
-/// Refuses process ids that are nobody's, or cannot be looked at.
+/// Rejects process ids that do not exist or whose CPU time cannot be read.
 pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
     pids.iter().try_for_each(|pid| match CpuTime::of_process(*pid) {
         Ok(_) => Ok(()),
@@ -122,7 +121,7 @@ pub fn check_processes(pids: &[u32]) -> Result<(), BenchError> {
     })
 }
 
-/// Where the processor time stood at one moment.
+/// The CPU time counters at one instant.
 #[derive(Debug, Clone, Copy)]
 pub struct CpuMark {
     at: Instant,
@@ -131,7 +130,8 @@ pub struct CpuMark {
 }
 
 impl CpuMark {
-    /// Now. `broker` are the process ids of the broker's nodes; without them, or when one is gone, only this process counts.
+    /// Reads the counters. `broker` lists the broker's process ids. If it is empty or one has exited, only
+    /// this process is measured.
     pub fn now(broker: &[u32]) -> CpuMark {
         let times: io::Result<Vec<CpuTime>> = broker.iter().map(|pid| CpuTime::of_process(*pid)).collect();
         let broker = times.ok().filter(|times| !times.is_empty());
@@ -142,7 +142,7 @@ impl CpuMark {
         }
     }
 
-    /// What was spent since `before`.
+    /// The CPU usage since `before`.
     pub fn since(&self, before: &CpuMark) -> CpuCosts {
         let elapsed = self.at - before.at;
         let broker = self.broker.zip(before.broker).map(|(now, then)| now.since(then));
@@ -176,7 +176,7 @@ mod tests {
         let pid = std::process::id();
         let before = CpuMark::now(&[pid]);
         let mut sum = 0u64;
-        // The kernel counts other processes in ticks of 10 ms.
+        // `/proc` reports CPU time in ticks of 10 ms.
         while CpuMark::now(&[pid]).since(&before).broker.is_some_and(|cost| cost.seconds() < 0.02) {
             sum = std::hint::black_box(sum.wrapping_mul(31) + 1);
         }
@@ -186,8 +186,8 @@ mod tests {
         assert!((generator.ns_per_record - generator.seconds() * 1e6).abs() < 1e-3);
         assert!((generator.seconds_per_gb - generator.seconds()).abs() < 1e-9);
         assert!(CpuMark::now(&[]).since(&before).broker.is_none());
-        check_processes(&[pid]).expect("it is this one");
-        let error = check_processes(&[pid, u32::MAX]).expect_err("nobody's").to_string();
+        check_processes(&[pid]).expect("this process exists");
+        let error = check_processes(&[pid, u32::MAX]).expect_err("no such process").to_string();
         assert!(
             error.contains("--broker-pid: cannot read the CPU time of process 4294967295: No such file"),
             "{error}"

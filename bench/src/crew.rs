@@ -1,4 +1,5 @@
-//! The workers of a run, dealt to its cores: made ready together, started at one moment, listened to until the last has ended.
+//! Distributes the workers of a run over its cores, starts them simultaneously, and collects their
+//! statistics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,29 +17,29 @@ use crate::report::{INTERRUPTED, LiveLine};
 use crate::stats::{Collector, INTERVAL_NS, Interval, Point};
 use crate::terminal;
 
-/// Time between the word to start and the first record, so that every worker has heard it.
+/// The delay between the start signal and the first record, so that every worker receives the signal in time.
 const START_DELAY: Duration = Duration::from_millis(20);
-/// How often it is looked whether the run was interrupted.
 const LOOK: Duration = Duration::from_millis(100);
-/// Time between that and its end, so that every worker knows it before it comes.
+/// The delay between an interrupt and the end of the run, so that every worker sees the new end time before
+/// it passes.
 const END_DELAY_NS: u64 = 300_000_000;
 
-/// A producer, a consumer, or whatever else makes a part of the load.
+/// A producer, a consumer or another source of load.
 pub trait Worker: Send + 'static {
-    /// It, connected.
+    /// The worker's state once it is connected.
     type Ready: 'static;
-    /// What it leaves at its end.
+    /// The worker's final result.
     type End: Send + 'static;
 
-    /// The side that its seconds belong to: its place among the crew's sides.
+    /// The index of the worker's progress line and collector.
     fn side(&self) -> usize {
         0
     }
 
-    /// Makes everything ready that shall not be part of the run.
+    /// Performs the setup that is excluded from the measurement.
     fn prepare(self) -> impl Future<Output = Result<Self::Ready, BenchError>>;
 
-    /// Works until the end of the run; `clock` begins with it.
+    /// Generates load until the end of the run. The run starts at the zero of `clock`.
     fn run(
         ready: Self::Ready,
         clock: Clock,
@@ -46,19 +47,19 @@ pub trait Worker: Send + 'static {
     ) -> impl Future<Output = Result<Self::End, BenchError>>;
 }
 
-/// Where a worker hands over its seconds, and learns when the run ends.
+/// A worker's channel to the main thread: sends completed intervals, and provides the end time of the run.
 #[derive(Debug, Clone)]
 pub struct Seconds {
     side: usize,
     events: Sender<Event>,
-    /// See [`Seconds::end_ns`].
+    /// See [`IntervalSender::end_ns`].
     end_ns: Arc<AtomicU64>,
 }
 
 impl Seconds {
-    /// Hands over a second that is past.
+    /// Sends a completed interval to the main thread.
     pub fn hand_over(&self, interval: Interval) {
-        // A send fails only when the run was given up, and then nobody wants the interval.
+        // A send fails only if the run was aborted, in which case the interval is not needed.
         let _ = self.events.send(Event::Second(self.side, Box::new(interval)));
     }
 
@@ -67,7 +68,8 @@ impl Seconds {
         self.end_ns.load(Ordering::Relaxed)
     }
 
-    /// For a run that ends at `end_ns`, with a function that returns the intervals handed over so far.
+    /// Creates a sender for a run that ends at `end_ns`, and a function that returns the intervals published
+    /// so far.
     #[cfg(test)]
     pub fn recording(end_ns: u64) -> (Seconds, impl Fn() -> Vec<Interval>) {
         let (events, received) = mpsc::channel();
@@ -77,53 +79,52 @@ impl Seconds {
     }
 }
 
-/// What a core's thread reports while it runs.
+/// A message from a worker thread to the main thread.
 #[derive(Debug)]
 enum Event {
-    /// Its workers are connected and wait for the start.
+    /// The thread's workers are connected and wait for the start.
     Ready,
-    /// A worker's second is past.
+    /// A worker's role and its completed interval.
     Second(usize, Box<Interval>),
-    /// Its workers have ended, well or not; joining the thread tells which.
+    /// The thread's workers have finished or failed. Joining the thread returns the result.
     Ended,
 }
 
-/// How a run is made and listened to.
+/// Runs workers and prints their progress.
 pub struct Crew<'a> {
-    /// The cores that its workers are dealt to.
     pub cores: Vec<usize>,
-    /// Whether they never sleep.
+    /// Whether workers busy-poll instead of sleeping.
     pub spin: bool,
-    /// Seconds that do not count.
+    /// Initial seconds that are excluded from the totals.
     pub warmup_seconds: u64,
     /// When the run ends, since its start, unless it is interrupted.
     pub end_ns: u64,
-    /// Whether to show no live line.
+    /// Suppresses the progress lines.
     pub quiet: bool,
-    /// The live line of each side.
+    /// One for each role.
     pub sides: &'a [LiveLine],
     /// Printed if the first second has no records, even with `quiet`.
     pub idle_hint: Option<String>,
-    /// Processes whose processor time is counted as the broker's.
+    /// Processes whose CPU time is counted as the broker's.
     pub broker_pids: &'a [u32],
 }
 
-/// What came of a run.
+/// The raw results of a run.
 pub struct Outcome<E> {
-    /// What each side counted.
+    /// One for each role.
     pub collectors: Vec<Collector>,
-    /// What each worker left at its end.
+    /// One for each worker.
     pub ends: Vec<E>,
-    /// Processor time from the end of the warm-up to the end of the run.
+    /// CPU time from the end of the warm-up to the end of the run.
     pub cpu: CpuCosts,
-    /// When the run ended, since its start; what completed later counts too.
+    /// When the schedule ended, since the start of the run. Later completions are counted too.
     pub end_ns: u64,
-    /// What a report has to say if that was earlier than planned.
+    /// A remark for the report if the run was interrupted.
     pub interruption: Option<String>,
 }
 
 impl Crew<'_> {
-    /// Deals `workers` to the cores in turn and runs them.
+    /// Assigns `workers` to the cores round-robin and runs them.
     pub fn run<W: Worker>(&self, workers: Vec<W>) -> Result<Outcome<W::End>, BenchError> {
         check_processes(self.broker_pids)?;
         let mut of_side = vec![0; self.sides.len()];
@@ -141,7 +142,7 @@ impl Crew<'_> {
             let (events, end_ns) = (events_in.clone(), Arc::clone(&end_ns));
             threads.push(executor::spawn(*core, self.spin, move || async move {
                 let outcome = work(hand, &events, &end_ns, start).await;
-                // A send fails only when the run was given up.
+                // A send fails only if the run was aborted.
                 let _ = events.send(Event::Ended);
                 outcome
             })?);
@@ -158,9 +159,10 @@ impl Crew<'_> {
         Ok(Outcome { collectors, ends: ends?.into_iter().flatten().collect(), cpu, end_ns, interruption })
     }
 
-    /// Waits until all threads are ready, starts them at one moment, and gathers their seconds until the last has ended.
+    /// Waits until all threads are ready, starts them simultaneously, and collects their intervals until all
+    /// have finished.
     ///
-    /// A thread that fails before the start ends without `Ready`; then nobody is started.
+    /// If a thread fails before it sends `Ready`, no worker is started.
     fn conduct(
         &self,
         of_side: &[usize],
@@ -179,7 +181,7 @@ impl Crew<'_> {
         let mut signals = interrupt::listen();
         let clock = Clock::starting_in(START_DELAY);
         for starter in &starters {
-            // A thread that is gone by now shows its error when it is joined.
+            // A thread that has already exited returns its error when it is joined.
             let _ = starter.send(clock);
         }
         let mut from = CpuMark::now(self.broker_pids);
@@ -190,7 +192,7 @@ impl Crew<'_> {
             if signals.is_asked(Instant::now()) {
                 end_ns.fetch_min(clock.now_ns() + END_DELAY_NS, Ordering::Relaxed);
             }
-            // By the clock, because a worker that waits for a slow broker hands over its seconds late.
+            // Use the clock, because a worker that waits for a slow broker publishes its intervals late.
             if warmup_end_ns.take_if(|at_ns| clock.until(*at_ns).is_zero()).is_some() {
                 from = CpuMark::now(self.broker_pids);
             }
@@ -230,7 +232,7 @@ impl Crew<'_> {
     }
 }
 
-/// A core's workers, from their connections to their ends.
+/// Prepares and runs the workers of one core.
 async fn work<W: Worker>(
     workers: Vec<W>,
     events: &Sender<Event>,
@@ -239,7 +241,7 @@ async fn work<W: Worker>(
 ) -> Result<Vec<W::End>, BenchError> {
     let sides: Vec<usize> = workers.iter().map(Worker::side).collect();
     let ready = try_join_all(workers.into_iter().map(W::prepare)).await?;
-    // From here on the thread waits for the others; nothing else runs on it.
+    // Blocking until the other threads are ready is harmless: nothing else runs on this thread.
     let started = events.send(Event::Ready).is_ok().then(|| start.recv().ok()).flatten();
     let Some(clock) = started else {
         return Ok(Vec::new());
@@ -247,7 +249,7 @@ async fn work<W: Worker>(
     let seconds =
         sides.into_iter().map(|side| Seconds { side, events: events.clone(), end_ns: Arc::clone(end_ns) });
     let runs = ready.into_iter().zip(seconds).map(|(ready, seconds)| {
-        // A task of its own, so that one worker's wake-up does not poll all others.
+        // One task per worker, so that a wake-up does not poll all workers.
         broker_runtime::spawn_task(W::run(ready, clock, seconds))
     });
     join_all(runs.collect::<Vec<_>>()).await.into_iter().collect()

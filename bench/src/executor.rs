@@ -1,4 +1,4 @@
-//! Pinned executors, and the one place that knows their options.
+//! Executors that are pinned to cores, and timeouts that support busy-polling.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -15,8 +15,8 @@ thread_local! {
     static SPINS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether tasks of this executor look again and again instead of waiting to be woken: what they wait for most (an answer, the moment of the
-/// next record) then costs no trip through the executor's ring, which takes longer than the wake-up that spinning is to save.
+/// Whether the tasks of this executor busy-poll. They then poll sockets and deadlines directly, because going
+/// through the executor's ring would cost more than the wake-up that spinning avoids.
 pub fn spins() -> bool {
     SPINS.get()
 }
@@ -27,7 +27,7 @@ pub fn allowed_cores() -> Result<Vec<usize>, BenchError> {
         .map_err(|source| BenchError::Limit { what: "the available CPU cores".to_owned(), source })
 }
 
-/// Chooses the cores of a run: those that were asked for, or the last that this process may use.
+/// Validates the requested cores. Defaults to the last core that this process may use.
 pub fn choose_cores(asked: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
     let allowed = allowed_cores()?;
     match asked {
@@ -41,9 +41,11 @@ pub fn choose_cores(asked: Option<&[usize]>) -> Result<Vec<usize>, BenchError> {
     }
 }
 
-/// Starts a thread that is pinned to `core` and runs `task` on an executor of its own. With `spin` it never sleeps while it waits:
-/// that takes the wake-up out of the latencies, and the whole core. If that core handles the disk's interrupts
-/// (`/proc/interrupts`), each synced write of the broker waits for the scheduler's next tick: 8 ms instead of 0.4.
+/// Runs `task` on a new executor thread that is pinned to `core`.
+///
+/// With `spin` the thread busy-polls, which removes wake-up time from latencies but uses the whole core. If
+/// that core handles the disk's interrupts (`/proc/interrupts`), each synced write of the broker waits for
+/// the next scheduler tick: 8 ms instead of 0.4.
 pub fn spawn<F, T>(
     core: usize,
     spin: bool,
@@ -68,13 +70,13 @@ where
     spawn_executor(options, start).map_err(refused)
 }
 
-/// What comes of `work`, unless that takes longer than `limit`.
+/// Returns the output of `future`, or `None` if `timeout` expires first.
 pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let until = Instant::now() + limit;
     let (mut work, mut timer) = (pin!(work), pin!(Timer::after(limit)));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
-        // Whoever spins is polled without end, and would set the timer anew each time.
+        // A spinning task checks the clock instead, because every poll would re-arm the timer.
         Poll::Pending if spins() && Instant::now() < until => {
             cx.waker().wake_by_ref();
             Poll::Pending
@@ -85,7 +87,7 @@ pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option
     .await
 }
 
-/// Runs `task` on an executor of this thread, for what precedes a run.
+/// Runs `task` to completion on the current thread, for setup and cleanup.
 pub fn run<T>(task: impl Future<Output = T> + 'static) -> Result<T, BenchError> {
     broker_runtime::block_on(task).map_err(refused)
 }

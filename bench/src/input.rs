@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::BenchError;
 
-/// Reads JSON from a file, however a shell or an editor has encoded it; `origin` says what it must be.
+/// Reads JSON from a UTF-8 or UTF-16 file. `expected` describes the contents for error messages.
 pub fn read_json<T: DeserializeOwned>(path: &Path, origin: &str) -> Result<T, BenchError> {
     let unreadable = |reason: String| BenchError::Input { path: path.to_owned(), reason };
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
@@ -28,7 +28,7 @@ mod tests {
             assert_eq!(read_json::<Vec<u8>>(file.path(), "a list").expect("read"), [1, 2], "{bytes:?}");
         }
         std::fs::write(file.path(), "[").expect("writable");
-        let error = read_json::<Vec<u8>>(file.path(), "a list").expect_err("cut").to_string();
+        let error = read_json::<Vec<u8>>(file.path(), "a list").expect_err("truncated").to_string();
         assert!(error.ends_with("expected a list"), "{error}");
     }
 }

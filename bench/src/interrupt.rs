@@ -1,4 +1,5 @@
-//! Ctrl-C and SIGTERM during a run: the first ends it early, with a report of what was measured; one that comes later ends the process.
+//! SIGINT and SIGTERM handling. The first signal ends the run early with a report; a later one terminates the
+//! process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,33 +8,33 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-/// What a shell says of a process that Ctrl-C has ended.
+/// The shell's conventional exit status after SIGINT.
 const EXIT_CODE: i32 = 128 + SIGINT;
-/// Signals that come within this time are one: `timeout` and its like send each twice.
+/// Signals within this time count as one, because tools such as `timeout` send each signal twice.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Flags {
-    /// A signal has come.
+    /// Set when a signal arrives.
     is_asked: Arc<AtomicBool>,
-    /// The next signal ends the process.
+    /// If set, the next signal terminates the process.
     is_armed: Arc<AtomicBool>,
 }
 
 static FLAGS: OnceLock<Flags> = OnceLock::new();
 
-/// What one run knows of signals.
+/// The interrupt state of one run.
 pub struct Watch<'a> {
     flags: &'a Flags,
     asked_at: Option<Instant>,
 }
 
-/// Takes the signals from now on. Until then they end the process.
+/// Installs the signal handlers. Before the first call, signals terminate the process.
 pub fn listen() -> Watch<'static> {
     let flags = FLAGS.get_or_init(|| {
         let flags = Flags::default();
         for signal in [SIGINT, SIGTERM] {
-            // An error means that the signal does what it did before.
+            // On failure, the signal keeps its previous disposition.
             let _ = flag::register_conditional_shutdown(signal, EXIT_CODE, Arc::clone(&flags.is_armed));
             let _ = flag::register(signal, Arc::clone(&flags.is_asked));
         }
@@ -49,7 +50,8 @@ impl<'a> Watch<'a> {
         Watch { flags, asked_at: None }
     }
 
-    /// Whether the run is to end. To be asked again and again: that is how time passes between two signals.
+    /// Whether a signal has arrived. Call it periodically: it also arms termination once the debounce time
+    /// has passed.
     pub fn is_asked(&mut self, now: Instant) -> bool {
         if !self.flags.is_asked.load(Ordering::Relaxed) {
             return false;
@@ -81,6 +83,6 @@ mod tests {
         assert_eq!(look(ONE_SIGNAL * 5 + ONE_SIGNAL / 2), (true, false));
         assert_eq!(look(ONE_SIGNAL * 6), (true, true));
         Watch::new(&flags);
-        assert!(!flags.is_armed.load(Ordering::Relaxed), "the next run begins anew");
+        assert!(!flags.is_armed.load(Ordering::Relaxed), "a new run resets the flags");
     }
 }

@@ -1,4 +1,4 @@
-//! Options that the commands share.
+//! The options and the reporting steps that the load-generating commands share.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -12,7 +12,7 @@ use crate::limits::{Limits, LimitsArgs};
 use crate::report::{OutputArgs, Report};
 use crate::units;
 
-/// Which broker, which topic, which cores.
+/// Options that select the cluster, the topic and the cores.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TargetArgs {
     #[command(flatten)]
@@ -26,7 +26,8 @@ pub struct TargetArgs {
     /// CPU cores that generate the load, such as 1, 0-3 or 0,2 [default: the last core]
     #[arg(long, value_name = "CORES")]
     pub cores: Option<String>,
-    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each core
+    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each
+    /// core
     #[arg(long)]
     pub spin: bool,
     /// Report the CPU time of these local processes as broker CPU time
@@ -46,7 +47,7 @@ impl TargetArgs {
         crate::executor::choose_cores(asked.as_deref())
     }
 
-    /// The options as a report shows them, without how brokers were reached.
+    /// The settings for the report, excluding the connection settings.
     pub fn settings(&self) -> BTreeMap<&'static str, String> {
         let cores = self.cores.clone().unwrap_or_else(|| "last".to_owned());
         BTreeMap::from([
@@ -58,7 +59,7 @@ impl TargetArgs {
     }
 }
 
-/// The machine's limits, measured in the same run or before.
+/// Options for comparing a run with the hardware limits.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Hardware limits")]
 pub struct WithLimitsArgs {
@@ -73,7 +74,7 @@ pub struct WithLimitsArgs {
 }
 
 impl WithLimitsArgs {
-    /// The limits, if they are wanted.
+    /// Reads or measures the limits, if the options request them.
     pub fn find(&self) -> Result<Option<Limits>, BenchError> {
         match &self.limits {
             Some(path) => Limits::read(path).map(Some),
@@ -82,7 +83,8 @@ impl WithLimitsArgs {
     }
 }
 
-/// Measures, and shows the report in every way that was asked for. What would keep the results from being shown is found before anything is measured.
+/// Runs `measure` and writes the report to all requested outputs. Unwritable outputs are detected before the
+/// run.
 pub fn measure_and_report(
     output: &OutputArgs,
     limits: &WithLimitsArgs,
@@ -99,7 +101,7 @@ pub fn measure_and_report(
     report.verdict()
 }
 
-/// Refuses to start a run whose results could not be written. Results of an earlier run stay until there are new ones to take their place.
+/// Checks that all output files are writable, without overwriting earlier results.
 fn check_outputs(output: &OutputArgs, has_consumers: bool) -> Result<(), BenchError> {
     for path in output.files(has_consumers) {
         probe(&path).map_err(|source| BenchError::Output { path, source })?;
@@ -107,14 +109,14 @@ fn check_outputs(output: &OutputArgs, has_consumers: bool) -> Result<(), BenchEr
     Ok(())
 }
 
-/// Opens `path` for writing and leaves everything as it was.
+/// Checks that `path` is writable without modifying it.
 fn probe(path: &Path) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.append(true);
     match options.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             options.create(true).open(path)?;
-            // A link to a file that was not there stays.
+            // If `path` was a dangling symbolic link, remove the new target and keep the link.
             std::fs::remove_file(path.canonicalize()?)
         }
         outcome => outcome.map(drop),
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn looking_whether_results_can_be_written_leaves_no_trace() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let (old, new, link) = (dir.path().join("old.hgrm"), dir.path().join("new"), dir.path().join("link"));
         fs::write(&old, "an earlier result").expect("writable");
         std::os::unix::fs::symlink(&new, &link).expect("a link");
@@ -145,15 +147,15 @@ mod tests {
 
     #[test]
     fn every_file_that_will_be_written_is_looked_at() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("a.hgrm");
-        // Nobody can write to a folder, not even root.
+        // Not even root can open a directory for writing.
         fs::create_dir(dir.path().join("a.end-to-end.hgrm")).expect("writable");
         check_outputs(&output(&path, None), false).expect("no consumers, no such file");
-        let error = check_outputs(&output(&path, None), true).expect_err("a folder").to_string();
+        let error = check_outputs(&output(&path, None), true).expect_err("a directory").to_string();
         assert!(error.contains("a.end-to-end.hgrm"), "{error}");
         let nowhere = dir.path().join("missing/a.html");
-        let error = check_outputs(&output(&path, Some(&nowhere)), false).expect_err("no folder").to_string();
+        let error = check_outputs(&output(&path, Some(&nowhere)), false).expect_err("no directory").to_string();
         assert!(error.contains("missing/a.html"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Load generator with latency histograms that count from the intended send time.
+//! A load generator whose latency histograms are measured from each record's intended send time.
 
 mod client;
 mod clock;
@@ -35,10 +35,12 @@ use protocol::client::text::printable;
 ///
 /// Measures throughput and latency, and can report them relative to the machine's hardware limits.
 ///
-/// Ctrl-C stops a run early and reports the results so far. A second Ctrl-C, at least a second later, exits immediately.
+/// Ctrl-C stops a run early and reports the results so far. A second Ctrl-C, at least a second later, exits
+/// immediately.
 ///
-/// The exit status is 1 if the run could not be completed, records or commits failed permanently, nothing was measured, or
-/// verification failed. It is 0 if the target rate was not sustained but every record was eventually written.
+/// The exit status is 1 if the run could not be completed, records or commits failed permanently, nothing was
+/// measured, or verification failed. It is 0 if the target rate was not sustained but every record was
+/// eventually written.
 #[derive(Debug, Parser)]
 #[command(name = "bench", version, max_term_width = 110)]
 struct Cli {
@@ -89,7 +91,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            // A broker's own words may be among it.
+            // The error may contain text from a broker.
             terminal::tell(printable(&format!("bench: {error}")));
             ExitCode::FAILURE
         }

@@ -1,7 +1,7 @@
 //! One member of a run's consumer group.
 //!
-//! The group uses the classic protocol and has a fixed size: all members join before the run starts. During the run, commits keep the
-//! sessions alive, so no heartbeats are sent.
+//! The group uses the classic protocol and has a fixed size: all members join before the run starts. During
+//! the run, commits keep the sessions alive, so no heartbeats are sent.
 
 use std::collections::BTreeMap;
 

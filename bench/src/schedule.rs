@@ -1,12 +1,11 @@
-//! The open-loop schedule: when every record of a run is meant to be sent, fixed before the run starts.
+//! The open-loop schedule: the intended send time of every record, fixed before the run starts.
 //!
-//! Record `i` of a schedule is due at `start + i × period`. Nothing that the broker does moves that moment: when the broker
-//! stalls, records become due all the same, wait in the backlog, and their latency counts from the moment at which they were due.
-//! That is what avoids *coordinated omission*, the mistake of a load generator that politely waits together with the server that
-//! it measures.
+//! Record `i` is due at `start + i × period`, regardless of the broker. If the broker stalls, records still
+//! become due and wait in the backlog, and their latency is measured from their due time. This avoids
+//! *coordinated omission*, in which a load generator hides a stall by pausing together with the server.
 //!
-//! No queue of records exists. Records are dealt to partitions in a fixed cycle, so that "which records of this partition are due
-//! at time t" and "when was its j-th record due" are arithmetic: a backlog of a billion records costs nothing to hold.
+//! Records are not queued. They are assigned to partitions in a fixed cycle, so a partition's due records and
+//! their intended times can be computed. A backlog of a billion records takes no memory.
 //!
 //! Times are nanoseconds since the start of the run.
 
@@ -20,7 +19,7 @@ pub struct Schedule {
     period: u128,
     /// When the first record is due, in the same unit; less than a period.
     phase: u128,
-    /// Records of the whole run.
+    /// The number of records in the run.
     total: u64,
 }
 
@@ -36,28 +35,29 @@ impl Schedule {
         Schedule { period, phase: 0, total }
     }
 
-    /// The same schedule, later by `part` (in `0..1`) of a period, so that several together are as even as one.
+    /// Delays the schedule by `fraction` (in `0..1`) of a period, so that the schedules of several producers
+    /// interleave evenly.
     pub fn later_by(self, part: f64) -> Schedule {
         Schedule { phase: (part.clamp(0.0, 0.999) * self.period as f64) as u128, ..self }
     }
 
-    /// The same schedule without what is due later than `end_ns`.
+    /// Drops the records that are due after `end_ns`.
     pub fn until(self, end_ns: u64) -> Schedule {
         Schedule { total: self.due(end_ns), ..self }
     }
 
-    /// How many records the run consists of.
+    /// The number of records in the run.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// When record `index` is meant to be sent.
+    /// The intended send time of record `index`.
     #[inline]
     pub fn intended_ns(&self, index: u64) -> u64 {
         ((u128::from(index) * self.period + self.phase) >> FRACTION_BITS) as u64
     }
 
-    /// How many records are due at `now_ns`: those whose intended time is not later.
+    /// The number of records whose intended time is at or before `now_ns`.
     #[inline]
     pub fn due(&self, now_ns: u64) -> u64 {
         // The smallest index whose intended time is later than now.
@@ -67,30 +67,31 @@ impl Schedule {
     }
 }
 
-/// Which records of the schedule belong to one partition.
+/// The records of a schedule that belong to one partition.
 ///
-/// Records are dealt in a cycle: without keys, record `i` goes to partition `i mod partitions`; with `k` keys, record `i` has key
-/// `i mod k` and goes where that key's hash says. A partition owns some places of the cycle.
+/// Records are assigned in a cycle. Without keys, they go to the partitions round-robin. With `k` keys,
+/// record `i` has key `i mod k`, whose hash selects the partition. Each partition owns a set of positions in
+/// the cycle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Share {
     /// Length of the cycle: the number of partitions or of keys.
     cycle: u64,
-    /// The places of this partition in the cycle, ascending.
+    /// This partition's positions in the cycle, ascending.
     places: Vec<u64>,
 }
 
 impl Share {
-    /// The share that owns `places` (ascending, each below `cycle`) of every `cycle` records.
+    /// Creates the slice that owns `positions` in every cycle of `cycle` records.
     ///
     /// # Panics
-    /// If a place lies outside the cycle or the places are not ascending.
+    /// If a position is outside the cycle or the positions are not ascending.
     pub fn new(cycle: u64, places: Vec<u64>) -> Share {
-        assert!(places.windows(2).all(|pair| pair[0] < pair[1]), "places must ascend");
-        assert!(places.last().is_none_or(|last| *last < cycle), "places must lie in the cycle");
+        assert!(places.windows(2).all(|pair| pair[0] < pair[1]), "positions must ascend");
+        assert!(places.last().is_none_or(|last| *last < cycle), "positions must lie in the cycle");
         Share { cycle, places }
     }
 
-    /// How many of the first `records` records of the schedule are this partition's.
+    /// Counts this partition's records among the first `records` of the schedule.
     #[inline]
     pub fn count_in(&self, records: u64) -> u64 {
         let rest = records % self.cycle;
@@ -104,7 +105,7 @@ impl Share {
     /// The schedule index of this partition's `j`-th record.
     ///
     /// # Panics
-    /// If the share owns nothing.
+    /// If the slice is empty.
     #[inline]
     pub fn index_of(&self, j: u64) -> u64 {
         match self.places.as_slice() {
@@ -116,7 +117,7 @@ impl Share {
         }
     }
 
-    /// The place in the cycle (the key's number, when there are keys) of this partition's `j`-th record.
+    /// The cycle position of this partition's `j`-th record. With keys, it is the key's number.
     #[inline]
     pub fn place_of(&self, j: u64) -> u64 {
         self.places[(j % self.places.len() as u64) as usize]

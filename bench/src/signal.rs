@@ -1,4 +1,4 @@
-//! A wake-up between tasks of one executor, with a time limit.
+//! A notification between tasks of one executor, with an optional timeout.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::executor;
 
-/// Remembers that something happened until the one task that waits for it has seen it.
+/// Stores a notification until its single waiter consumes it.
 #[derive(Debug, Default)]
 pub struct Signal {
     raised: Cell<bool>,
@@ -15,7 +15,7 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// Wakes the waiter now, or makes its next wait return at once.
+    /// Wakes the waiter, or makes its next wait return immediately.
     pub fn raise(&self) {
         self.raised.set(true);
         if let Some(waiter) = self.waiter.take() {
@@ -23,7 +23,7 @@ impl Signal {
         }
     }
 
-    /// Waits until [`Signal::raise`] or for `limit`.
+    /// Waits for [`Signal::notify`] or until `timeout` expires.
     pub async fn wait(&self, limit: Option<Duration>) {
         match limit {
             None => self.raised().await,

@@ -1,19 +1,19 @@
-//! What a run counts: latency histograms, records, bytes, errors and backlog, second by second and in total.
+//! The statistics of a run, per second and in total: latency histograms, records, bytes, errors and backlog.
 //!
-//! Every worker (one per core) fills an [`Interval`] and hands it over when its second is past; the [`Collector`] joins the
-//! workers' intervals into one time line and one total. Printing and joining happen on the main thread, away from the measured
-//! cores.
+//! Each worker fills an [`Interval`] and publishes it when it ends. The [`Collector`] merges the workers'
+//! intervals into one timeline and one total. Merging and printing run on the main thread, not on the
+//! workers' threads.
 
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
-/// Length of one interval of the time line.
+/// The length of one interval of the timeline.
 pub const INTERVAL_NS: u64 = 1_000_000_000;
 
-/// The longest latency that a histogram distinguishes (longer ones count as this): one hour.
+/// The highest trackable latency, one hour. Larger values are clamped.
 const HIGHEST_NS: u64 = 3_600_000_000_000;
-/// The shortest: below it values share a bucket.
+/// The lowest discernible latency. Smaller values share a bucket.
 const LOWEST_NS: u64 = 100;
 
 /// An empty latency histogram in nanoseconds, with three significant digits.
@@ -21,22 +21,25 @@ pub fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(LOWEST_NS, HIGHEST_NS, 3).expect("constant bounds are valid")
 }
 
-/// What one worker saw in one second.
+/// The statistics of one worker for one second.
 #[derive(Debug, Clone)]
 pub struct Interval {
-    /// Its position in the time line, from 0.
+    /// The index in the timeline, from 0.
     pub second: u64,
-    /// When it starts, since the start of the run.
+    /// The start time, since the start of the run.
     pub start_ns: u64,
     /// Less than a second at the end of the schedule and at the end of the run.
     pub duration_ns: u64,
-    /// Whether it starts after the schedule has ended.
+    /// Whether the interval starts after the schedule has ended.
     pub is_drain: bool,
-    /// Latencies of the records completed in this second; in the last one, how long the others have waited too.
+    /// Latencies of the records completed in this interval. The last interval also has the wait times of
+    /// unfinished records.
     pub latency: Histogram<u64>,
-    /// Latencies of records that were due during the warm-up. The time line shows them, and totals leave them out.
+    /// Latencies of records that were due during the warm-up. They appear in the timeline but not in the
+    /// totals.
     pub warmup_latency: Option<Histogram<u64>>,
-    /// How many of these latencies are lower bounds: the records had no answer when the run ended.
+    /// The number of samples in `latency` that are lower bounds, because their records were unacknowledged
+    /// when the run ended.
     pub lower_bounds: u64,
     /// Records completed.
     pub records: u64,
@@ -44,22 +47,20 @@ pub struct Interval {
     pub payload_bytes: u64,
     /// Bytes of the record batches that carried them.
     pub wire_bytes: u64,
-    /// Requests answered.
+    /// Requests completed.
     pub requests: u64,
     /// Record batches completed.
     pub batches: u64,
     /// Records that were due but not yet acknowledged when the second ended.
     pub backlog: u64,
-    /// Errors by name; each counts the records that it hit.
+    /// The number of affected records by error name.
     pub errors: BTreeMap<String, u64>,
-    /// Records sent again after a retriable error or a lost connection.
+    /// Records retried after a retriable error or a lost connection.
     pub retried: u64,
-    /// Connections that had to be made again.
     pub reconnects: u64,
 }
 
 impl Interval {
-    /// An empty interval.
     pub fn new(second: u64) -> Interval {
         Interval {
             second,
@@ -81,7 +82,7 @@ impl Interval {
         }
     }
 
-    /// Counts an error that hit `records` records.
+    /// Counts an error that affected `records` records.
     pub fn count_error(&mut self, name: &str, records: u64) {
         *self.errors.entry(name.to_owned()).or_default() += records;
     }
@@ -91,7 +92,7 @@ impl Interval {
         self.warmup_latency.get_or_insert_with(new_histogram).saturating_record(latency_ns);
     }
 
-    /// Adds what another worker saw in the same second, or another second when totals are formed.
+    /// Merges another worker's statistics for the same second, or adds an interval to the totals.
     pub fn add(&mut self, other: &Interval) {
         self.latency.add(&other.latency).expect("all histograms have the same bounds");
         if let Some(latency) = &other.warmup_latency {
@@ -114,16 +115,17 @@ impl Interval {
     }
 }
 
-/// One point of the time line, as reports show it.
+/// The summary of one interval, as shown in reports.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
 pub struct Point {
-    /// Its position in the time line, from 0.
+    /// The index in the timeline, from 0.
     pub second: u64,
-    /// When it starts, in seconds since the start of the run.
+    /// The start time, since the start of the run.
     pub start_seconds: f64,
-    /// Its length: less than 1 at the end of the schedule and at the end of the run.
+    /// The length, which is less than 1 at the end of the schedule and at the end of the run.
     pub seconds: f64,
-    /// Whether it starts after the schedule has ended. The JSON output lists these points separately.
+    /// Whether the interval starts after the schedule has ended. The JSON output lists these points
+    /// separately.
     #[serde(skip)]
     pub is_drain: bool,
     /// Whether the second belongs to the warm-up, which totals leave out.
@@ -142,28 +144,28 @@ pub struct Point {
     pub max_ns: u64,
     /// Records due but unacknowledged at the end of the second.
     pub backlog: u64,
-    /// Records hit by errors in this second.
+    /// Records affected by errors in this second.
     pub errors: u64,
 }
 
 impl Point {
-    /// When it ends, in seconds since the start of the run.
+    /// The end time, since the start of the run.
     pub fn end_seconds(&self) -> f64 {
         self.start_seconds + self.seconds
     }
 
-    /// Whether it lasts a whole second, so that its counts are rates.
+    /// Whether the interval lasts a full second, so that its counts are rates.
     pub fn is_whole(&self) -> bool {
         self.seconds >= 1.0
     }
 }
 
-/// Joins the workers' intervals.
+/// Merges the intervals of all workers with the same role.
 #[derive(Debug)]
 pub struct Collector {
     workers: usize,
     warmup_seconds: u64,
-    /// Seconds that some workers have not delivered yet, with the number of workers that have.
+    /// Intervals that some workers have not delivered yet, each with the number of workers that have.
     open: BTreeMap<u64, (usize, Interval)>,
     points: Vec<Point>,
     total: Interval,
@@ -181,7 +183,7 @@ impl Collector {
         }
     }
 
-    /// Takes one worker's second; returns the joined second once every worker has delivered it.
+    /// Adds one worker's interval. Returns the merged interval once every worker has delivered it.
     pub fn deliver(&mut self, interval: Interval) -> Option<(Point, Interval)> {
         let second = interval.second;
         let joined = match self.open.remove(&second) {
@@ -198,7 +200,8 @@ impl Collector {
         Some(self.join(joined.1))
     }
 
-    /// Takes the seconds that not every worker delivered, once no more will come: a worker with less to do ends earlier.
+    /// Completes the pending intervals at the end of the run. A worker that finishes early does not deliver
+    /// the last ones.
     pub fn close(&mut self) -> Vec<(Point, Interval)> {
         let open = std::mem::take(&mut self.open);
         open.into_values().map(|(_, interval)| self.join(interval)).collect()
@@ -234,7 +237,7 @@ impl Collector {
         }
     }
 
-    /// The time line so far.
+    /// The timeline so far.
     pub fn points(&self) -> &[Point] {
         &self.points
     }
@@ -265,8 +268,8 @@ mod tests {
     use super::*;
     use crate::schedule::Schedule;
 
-    /// A server that answers each record `service_ns` after the one before, and nothing during its stall; returns the
-    /// histogram of latencies counted from the intended times.
+    /// Simulates a server that takes `service_ns` per record and stalls once. Returns the latencies from the
+    /// intended send times.
     fn simulate(rate: f64, seconds: u64, service_ns: u64, stall_from: u64, stall_to: u64) -> Histogram<u64> {
         let schedule = Schedule::new(rate, seconds * INTERVAL_NS);
         let mut histogram = new_histogram();
@@ -288,15 +291,16 @@ mod tests {
         const MS: u64 = 1_000_000;
         // 1,000 records a second for ten seconds, 0.1 ms each; the server stalls once, for a whole second.
         let histogram = simulate(1000.0, 10, MS / 10, 5000 * MS, 6000 * MS);
-        // A tenth of the run was due during the stall, at even distances: the waits spread evenly up to a second.
+        // A tenth of the records were due during the stall, so their waits are uniformly distributed up to
+        // one second.
         let waited_half = histogram.len() - histogram.count_between(0, 500 * MS);
         assert!((450..=560).contains(&waited_half), "{waited_half} records waited half a second or more");
         assert!(histogram.value_at_quantile(0.99) > 880 * MS, "p99 hides the stall");
         assert!(histogram.max() >= 999 * MS);
         assert!(histogram.value_at_quantile(0.5) < MS, "the median is that of an unstalled server");
 
-        // The mistake that this avoids: a client that counts from the moment at which it got round to sending sees one slow
-        // record in ten thousand, and a p99 of 0.1 ms.
+        // With coordinated omission, the client would see one slow record in ten thousand, and the same p99
+        // of 0.1 ms as without a stall.
         let calm = simulate(1000.0, 10, MS / 10, 0, 0);
         assert!(calm.value_at_quantile(0.99) < MS / 5);
     }

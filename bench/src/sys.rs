@@ -1,17 +1,18 @@
-//! What needs the operating system directly: pinning a thread to a core, memory and space for direct I/O, and looking at a socket without waiting.
+//! System call wrappers: CPU affinity, thread CPU time, non-blocking receives, and buffers and preallocation
+//! for direct I/O.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
-/// Alignment of memory, position and length that direct I/O asks for.
+/// The alignment of memory, position and length that direct I/O requires.
 pub const DIRECT_ALIGN: usize = 4096;
 
 /// Pins the calling thread to `core`.
 pub fn pin_to_core(core: usize) -> io::Result<()> {
-    // SAFETY: `cpu_set_t` is a plain bit set for which all zeros is the empty set, CPU_SET checks nothing but stays inside it for
-    // cores below CPU_SETSIZE (asserted), and the kernel only reads the set during the call.
+    // SAFETY: `cpu_set_t` is a plain bit set, for which all zeros is the empty set. CPU_SET stays in bounds
+    // for cores below CPU_SETSIZE (asserted), and the kernel only reads the set during the call.
     let result = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         assert!(core < libc::CPU_SETSIZE as usize, "core {core} cannot be named in a cpu_set_t");
@@ -23,7 +24,8 @@ pub fn pin_to_core(core: usize) -> io::Result<()> {
 
 /// The cores that this process may run on, ascending.
 pub fn allowed_cores() -> io::Result<Vec<usize>> {
-    // SAFETY: as above; the kernel writes at most the size that is given.
+    // SAFETY: all zeros is a valid `cpu_set_t`, the kernel writes at most the given size, and all indexes are
+    // below CPU_SETSIZE.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &mut set) != 0 {
@@ -33,7 +35,7 @@ pub fn allowed_cores() -> io::Result<Vec<usize>> {
     }
 }
 
-/// Processor time that the calling thread has used.
+/// The CPU time of the calling thread.
 pub fn thread_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one timespec, which lives for the duration of the call.
@@ -42,17 +44,19 @@ pub fn thread_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Takes what a socket has received, without waiting and without the executor; [`io::ErrorKind::WouldBlock`] when that is nothing.
+/// Reads from a socket without blocking, bypassing the executor. Fails with [`io::ErrorKind::WouldBlock`] if
+/// no data is available.
 pub fn receive_now(socket: RawFd, into: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: the pointer and the length are those of a slice that is ours for the call; a descriptor that is none is an error.
+    // SAFETY: the pointer and length come from a slice that is exclusively borrowed for the call. An invalid
+    // descriptor only causes an error.
     let received = unsafe { libc::recv(socket, into.as_mut_ptr().cast(), into.len(), libc::MSG_DONTWAIT) };
     usize::try_from(received).map_err(|_| io::Error::last_os_error())
 }
 
-/// Reserves space of a file, which reads as zeros and may be written to without asking for more.
+/// Preallocates a range of a file, which then reads as zeros.
 pub fn reserve(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     let [from, bytes] = [from, bytes].map(|n| libc::off_t::try_from(n).map_err(io::Error::other));
-    // SAFETY: there is no pointer, and the descriptor is open for the call.
+    // SAFETY: the call takes no pointers, and the descriptor stays open during it.
     match unsafe { libc::posix_fallocate(file.as_raw_fd(), from?, bytes?) } {
         0 => Ok(()),
         error => Err(io::Error::from_raw_os_error(error)),
@@ -67,19 +71,16 @@ pub struct AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// A buffer of `len` bytes.
     pub fn new(len: usize) -> AlignedBuffer {
         let memory = vec![0; len + DIRECT_ALIGN];
         let start = memory.as_ptr().align_offset(DIRECT_ALIGN);
         AlignedBuffer { memory, start, len }
     }
 
-    /// The buffer's bytes.
     pub fn as_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + self.len]
     }
 
-    /// The buffer's bytes.
     pub fn as_ref(&self) -> &[u8] {
         &self.memory[self.start..self.start + self.len]
     }

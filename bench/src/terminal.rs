@@ -1,4 +1,4 @@
-//! Text for whoever started the program: results on the standard output, anything else on the standard error output.
+//! Terminal output: results go to standard output, and everything else to standard error.
 //! Control characters are escaped in both, because they may include a broker's messages.
 
 use std::fmt::Display;
@@ -9,12 +9,12 @@ use protocol::redact;
 
 use crate::error::BenchError;
 
-/// Prints a result. A reader that has gone away, as `head` does, has seen what it wanted.
+/// Prints a result. A broken pipe, as with `head`, is not an error.
 pub fn print(text: &str) -> Result<(), BenchError> {
     print_to(&mut io::stdout().lock(), text)
 }
 
-/// `print` to any writer.
+/// Like `print`, for any writer.
 pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
     match out.write_all(printable_lines(text).as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
@@ -22,7 +22,8 @@ pub fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchError> {
     }
 }
 
-/// Tells how things go. Whether anybody listens changes nothing about them, so a failure is none.
+/// Prints a line to standard error, with secrets redacted. Write errors are ignored, because they do not
+/// affect the run.
 pub fn tell(line: impl Display) {
     let _ = io::stderr().write_all(printable_lines(&redact::message(&format!("{line}\n"))).as_bytes());
 }

@@ -1,14 +1,15 @@
-//! Cuts what a worker counts into intervals, so that every completion counts in the interval in which it happened.
+//! Divides a worker's statistics into intervals, so that every completion is counted in the interval in which
+//! it happened.
 //!
-//! An interval lasts one second. The last one of the schedule ends with the schedule, and the drain continues from there in
-//! intervals of its own. The very last one ends with the worker.
+//! An interval lasts one second. The last interval of the schedule ends with the schedule, and the drain
+//! starts a new one. The final interval ends when the worker finishes.
 
 use std::cell::{Cell, RefCell, RefMut};
 
 use crate::crew::Seconds;
 use crate::stats::{INTERVAL_NS, Interval};
 
-/// The time line of one worker. Times are nanoseconds since the start of the run.
+/// The timeline of one worker. Times are nanoseconds since the start of the run.
 pub struct Timeline {
     current: RefCell<Interval>,
     seconds: Seconds,
@@ -25,12 +26,12 @@ impl Timeline {
         self.seconds.end_ns()
     }
 
-    /// The interval that the last roll reached.
+    /// The current interval as of the last `roll`.
     pub fn current(&self) -> RefMut<'_, Interval> {
         self.current.borrow_mut()
     }
 
-    /// Hands over the intervals that have ended by `now_ns`. Call it before counting an event.
+    /// Publishes the intervals that have ended by `now_ns`. Call it before counting an event.
     pub fn roll(&self, now_ns: u64) {
         self.roll_with_backlog(now_ns, |_| 0);
     }
@@ -46,7 +47,7 @@ impl Timeline {
         }
     }
 
-    /// Hands over the last interval, which ends at `now_ns`. Nothing counts afterwards.
+    /// Publishes the last interval, which ends at `now_ns`. Later events are ignored.
     pub fn finish(&self, now_ns: u64, backlog: u64) {
         self.roll(now_ns);
         self.hand_over(now_ns, backlog);
@@ -77,7 +78,8 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// One record completes every 100 ms until `finish_ms`. Returns each interval's length in ms, records and drain flag.
+    /// One record completes every 100 ms until `finish_ms`. Returns each interval's length in ms, records and
+    /// drain flag.
     fn intervals(end_ms: u64, finish_ms: u64) -> Vec<(u64, u64, bool)> {
         let (seconds, handed_over) = Seconds::recording(end_ms * MS);
         let timeline = Timeline::new(seconds);

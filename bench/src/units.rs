@@ -1,20 +1,20 @@
-//! Numbers as people write and read them: rates (`1M`), sizes (`1KiB`), durations (`30s`), and how we print them back.
+//! Parsing and formatting of rates (`1M`), sizes (`1KiB`) and durations (`30s`).
 
 use std::time::Duration;
 
 use crate::error::BenchError;
 
-/// Why a number on the command line was refused; the text names the value and what is allowed.
+/// An invalid number on the command line. The message names the value and the accepted forms.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
     /// The text is not a number followed by a known suffix.
     #[error("invalid {what} '{text}': expected {allowed}")]
     Malformed {
-        /// What was given.
+        /// The input.
         text: String,
-        /// What was expected.
+        /// The kind of value, such as "rate" or "size".
         what: &'static str,
-        /// Examples of what is allowed.
+        /// Examples of valid values.
         allowed: &'static str,
     },
 }
@@ -27,12 +27,12 @@ fn split(text: &str) -> Option<(f64, &str)> {
     Some((number, text[end..].trim()))
 }
 
-/// The seconds of a time that ends with a whole one, such as a warm-up.
+/// Rounds a duration up to whole seconds.
 pub fn whole_seconds(duration: Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
-/// Refuses a measured time that is too short to say anything.
+/// Rejects a measurement time below one second.
 pub fn check_measured(duration: Duration) -> Result<(), BenchError> {
     if duration < Duration::from_secs(1) {
         return Err(BenchError::Option(format!("--duration must be at least 1s, got {duration:?}")));
@@ -40,10 +40,10 @@ pub fn check_measured(duration: Duration) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// How fast records are offered.
+/// The target rate of producers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Rate {
-    /// Open loop: this many records per second, whatever the broker does.
+    /// Open loop: this many records per second, regardless of the broker's speed.
     PerSecond(f64),
     /// Closed loop: as fast as the requests in flight allow.
     Max,
@@ -68,7 +68,8 @@ pub fn parse_rate(text: &str) -> Result<Rate, UnitError> {
     if (1e-3..=1e9).contains(&rate) { Ok(Rate::PerSecond(rate)) } else { Err(malformed()) }
 }
 
-/// Parses `100`, `1KiB`, `16k`, `1MiB`, `1MB` into bytes (`k`, `m`, `g` alone are powers of 1024, as in `KiB`).
+/// Parses `100`, `1KiB`, `16k`, `1MiB`, `1MB` into bytes (`k`, `m`, `g` alone are powers of 1024, as in
+/// `KiB`).
 pub fn parse_size(text: &str) -> Result<usize, UnitError> {
     const ALLOWED: &str = "a number of bytes, such as 100, 1KiB, 16k, 1MiB, 1MB or 1GiB";
     let malformed = || UnitError::Malformed { text: text.to_owned(), what: "size", allowed: ALLOWED };
@@ -146,7 +147,7 @@ pub fn nanos(value: u64) -> String {
     scaled(value as f64, 1000.0, &[" ns", " µs", " ms", " s"])
 }
 
-/// A part of a whole as `41.2 %`.
+/// A fraction as `41.2 %`.
 pub fn percent(share: f64) -> String {
     format!("{:.1} %", share * 100.0)
 }

@@ -1,4 +1,4 @@
-//! The program as a shell runs it: what becomes of it when its output cannot be written, and when it is interrupted or killed.
+//! Tests of the `bench` process: unwritable outputs, interrupts and kills.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, pipe};
@@ -13,14 +13,14 @@ fn bench(line: &str) -> Command {
     command
 }
 
-/// A pipe whose reader has gone away.
+/// A pipe whose read end is closed.
 fn closed_pipe() -> Stdio {
     let (reader, writer) = pipe().expect("a pipe");
     drop(reader);
     writer.into()
 }
 
-/// A disk that is full.
+/// An output on which every write fails with ENOSPC.
 fn full_disk() -> Stdio {
     OpenOptions::new().write(true).open("/dev/full").expect("/dev/full").into()
 }
@@ -29,7 +29,7 @@ fn status(command: &mut Command) -> ExitStatus {
     command.status().expect("bench starts")
 }
 
-/// `bench discard`, which ends with the test.
+/// A `bench discard` process, which is killed on drop.
 struct Discard {
     process: Child,
     address: String,
@@ -54,7 +54,7 @@ impl Discard {
         ))
     }
 
-    /// A run's result, in a file.
+    /// Runs `bench produce`, saves its JSON result in `dir`, and returns the path.
     fn result_in(&self, dir: &Path) -> PathBuf {
         let result = dir.join("a.json");
         let mut run = self.produce("--json");
@@ -73,7 +73,7 @@ impl Drop for Discard {
 #[test]
 fn a_reader_that_goes_away_ends_nothing() {
     let discard = Discard::start();
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let result = discard.result_in(dir.path());
     let result = result.display();
     for line in [
@@ -93,13 +93,13 @@ fn a_reader_that_goes_away_ends_nothing() {
 #[test]
 fn a_result_that_cannot_be_written_is_an_error() {
     let discard = Discard::start();
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let result = discard.result_in(dir.path());
     let line = format!("compare {0} {0}", result.display());
     let output = bench(&line).stdout(full_disk()).stderr(Stdio::piped()).output().expect("bench starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && errors.contains("cannot write stdout"), "{errors}");
-    // The live line has nowhere to go, and the result neither.
+    // Neither the progress lines nor the result can be written.
     let code = status(discard.produce("").stdout(full_disk()).stderr(full_disk())).code();
     assert_eq!(code, Some(1));
 }
@@ -121,7 +121,7 @@ fn a_run_says_that_it_waits_for_an_offline_partition() {
     let first = lines.next().expect("a line");
     broker.lead("t", 1, true);
     let rest: Vec<String> = lines.collect();
-    assert!(run.wait().expect("it ends").success(), "{first} {rest:?}");
+    assert!(run.wait().expect("bench exits").success(), "{first} {rest:?}");
     assert!(first.contains("for every partition of 't' to have a leader"), "{first}");
 }
 
@@ -149,11 +149,11 @@ fn a_run_that_is_interrupted_reports_what_it_has_measured() {
         let mut run =
             bench(&line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("bench starts");
         let live = BufReader::new(run.stderr.take().expect("piped")).lines();
-        // The warm-up is over with the third second.
+        // The third progress line is the first after the default warm-up.
         let seconds = if line.contains("--warmup 0") { 1 } else { 3 };
         assert_eq!(live.take(seconds).filter_map(Result::ok).count(), seconds, "{line}");
         interrupt(&run);
-        let output = run.wait_with_output().expect("it ends");
+        let output = run.wait_with_output().expect("bench exits");
         assert!(output.status.success(), "{line}: {:?}", output.status);
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a report");
         assert!(report["records"].as_u64().expect("a number") > 0, "{line}");
@@ -172,7 +172,7 @@ fn a_consumer_of_an_idle_topic_suggests_reading_from_the_beginning_while_it_runs
     let first = lines.next().expect("a line");
     interrupt(&run);
     let rest: Vec<String> = lines.collect();
-    let output = run.wait_with_output().expect("it ends");
+    let output = run.wait_with_output().expect("bench exits");
     assert!(first.contains("no new records in 'bench'") && first.contains("--from beginning"), "{first}");
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("interrupted after"),
@@ -183,19 +183,19 @@ fn a_consumer_of_an_idle_topic_suggests_reading_from_the_beginning_while_it_runs
 
 #[test]
 fn limits_that_are_killed_leave_nothing_behind() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let mut run = bench(&format!("limits --limits-dir {} --limits-seconds 500ms", dir.path().display()))
         .spawn()
         .expect("bench starts");
     let descriptors = format!("/proc/{}/fd", run.id());
     let has_nameless_file = || {
-        let links = std::fs::read_dir(&descriptors).expect("it runs").flatten();
+        let links = std::fs::read_dir(&descriptors).expect("bench is running").flatten();
         let mut targets = links.filter_map(|link| std::fs::read_link(link.path()).ok());
         targets
             .any(|target| target.starts_with(dir.path()) && target.to_string_lossy().ends_with(" (deleted)"))
     };
     while !has_nameless_file() {
-        assert_eq!(run.try_wait().expect("a child"), None, "it ends and has had no such file");
+        assert_eq!(run.try_wait().expect("a child"), None, "bench exited without a scratch file");
         std::thread::yield_now();
     }
     run.kill().expect("a child");

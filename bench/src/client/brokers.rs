@@ -1,4 +1,4 @@
-//! A run's cluster, and clients of it.
+//! The target cluster of a run, and the creation of clients for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub type Reached = Vec<(&'static str, String)>;
 pub struct Brokers(Arc<Cluster>);
 
 impl Brokers {
-    /// The brokers that the options name.
+    /// Resolves the brokers from the command-line options.
     pub fn find(args: &ConnectArgs) -> Result<Brokers, BenchError> {
         let cluster = args.cluster().map_err(|error| BenchError::Option(error.to_string()))?;
         Ok(Brokers(Arc::new(cluster)))
@@ -60,8 +60,8 @@ impl Brokers {
     }
 }
 
-/// Opens a connection for a produce or fetch loop, to the address in the client's latest metadata. It bypasses the client's pool, so
-/// that the client keeps its own connection for metadata refreshes.
+/// Opens a connection for a produce or fetch loop, to the address in the client's latest metadata. It
+/// bypasses the client's pool, so that the client keeps its own connection for metadata refreshes.
 pub async fn connect_to_broker(client: &Client, id: i32) -> Result<Connection, ClientError> {
     let address = client.cached_brokers().remove(&id).ok_or(ClientError::UnknownBroker { id })?;
     Connection::open(client.transport(), client.config(), &address).await

@@ -1,10 +1,11 @@
 //! The Kafka client (`kafka_client`) on the broker's runtime.
 //!
-//! The client does everything except the produce and fetch loops, which borrow a connection's [`Socket`] and pipeline requests on it.
+//! The client does everything except the produce and fetch loops, which borrow a connection's [`Socket`] and
+//! pipeline requests on it.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `brokers` | a run's cluster, and clients of it |
+//! | `brokers` | the target cluster and its clients |
 //! | `transport` | the client's transport |
 //! | `socket`, `tls` | frames over TCP and TLS |
 //! | `topic` | creating a topic, looking up its offsets |

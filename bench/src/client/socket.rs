@@ -32,7 +32,6 @@ const RECEIVE_BYTES: usize = 64 << 10;
 /// Limits the TCP and the TLS handshake each, so that an unreachable broker does not delay a failover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An open socket.
 pub struct Socket {
     /// The broker's `host:port`, for error messages.
     address: String,
@@ -64,7 +63,8 @@ impl Socket {
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let mut last =
             io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to any address");
-        // The resolver blocks; nothing else of the run is under way when connections are made.
+        // Name resolution blocks the executor. Connections are normally opened before or at the start of a
+        // run.
         for target in address.to_socket_addrs().map_err(failed)? {
             match TcpStream::connect(target, timeout).await {
                 Ok(stream) => {
@@ -91,7 +91,7 @@ impl Socket {
         ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 
-    /// Waits up to `limit` for a response. After a timeout the socket must not be used again.
+    /// Waits up to `timeout` for a response. After a timeout the socket must not be used again.
     pub async fn within<T>(
         &self,
         limit: Duration,
@@ -108,7 +108,6 @@ impl Socket {
         self.tls.as_ref()?.cipher()
     }
 
-    /// Performs the TLS handshake.
     async fn handshake(&self, session: &Tls) -> Result<(), ClientError> {
         let mut received = 0;
         let mut memory = session.memory();
@@ -220,18 +219,18 @@ impl Socket {
 /// The receiving side of a connection: a buffer from which whole frames are taken.
 pub struct FrameReader {
     buffer: Vec<u8>,
-    /// The bytes that have been received and not been handed out.
+    /// `start..end` is the range of received bytes that have not been returned yet.
     start: usize,
     end: usize,
 }
 
 impl FrameReader {
-    /// An empty buffer.
     pub fn new() -> FrameReader {
         FrameReader { buffer: vec![0; RECEIVE_BYTES], start: 0, end: 0 }
     }
 
-    /// Waits for the next whole frame and returns its bytes, without the length prefix. They stay until the next call.
+    /// Waits for the next complete frame and returns it without the length prefix. The slice is valid until
+    /// the next call.
     pub async fn next(&mut self, socket: &Socket) -> Result<&[u8], ClientError> {
         self.fill(socket, 4).await?;
         let prefix = &self.buffer[self.start..self.start + 4];
@@ -250,7 +249,7 @@ impl FrameReader {
         Ok(&self.buffer[frame])
     }
 
-    /// Receives until `wanted` bytes lie at the start.
+    /// Reads until at least `min_bytes` are buffered.
     async fn fill(&mut self, socket: &Socket, wanted: usize) -> Result<(), ClientError> {
         while self.end - self.start < wanted {
             if self.start + wanted > self.buffer.len() || self.start == self.end {

@@ -1,4 +1,4 @@
-//! The encrypted side of a connection, without its socket.
+//! The TLS state of a connection, without I/O.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -8,27 +8,26 @@ use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, ClientConfig, Error};
 
-/// Received at once.
+/// Maximum ciphertext per socket read.
 pub const RECEIVE_BYTES: usize = 64 << 10;
-/// Sealed and sent at once.
+/// Maximum plaintext per socket write.
 pub const SEAL_BYTES: usize = 64 << 10;
 
-/// A session, and what of it is on its way.
+/// A TLS session and its buffers.
 pub struct Tls {
     session: RefCell<Session<UnbufferedClientConnection>>,
-    /// Memory to receive into, while nobody does.
+    /// Reused for ciphertext. A read in progress takes it.
     received: RefCell<Vec<u8>>,
-    /// Memory to seal into, while nobody sends from it.
+    /// Reused for ciphertext. A write in progress takes it.
     sealed: RefCell<Vec<u8>>,
-    /// Content that did not fit where it was wanted; the first `taken` bytes are gone.
+    /// Plaintext that did not fit into the caller's buffer. The first `consumed` bytes have been read.
     opened: RefCell<Vec<u8>>,
     taken: Cell<usize>,
-    /// What the session has to say for itself; it goes before the next content.
+    /// TLS control messages, which must be sent before the next application data.
     reply: RefCell<Vec<u8>>,
 }
 
 impl Tls {
-    /// A session that has not begun.
     pub fn new(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Tls, Error> {
         let session = Session::of(UnbufferedClientConnection::new(config, name)?);
         Ok(Tls {
@@ -41,29 +40,29 @@ impl Tls {
         })
     }
 
-    /// Whether the two sides have not agreed yet.
     pub fn is_handshaking(&self) -> bool {
         self.session.borrow().is_handshaking()
     }
 
-    /// What they have agreed on.
+    /// The negotiated cipher suite.
     pub fn cipher(&self) -> Option<CipherSuite> {
         self.session.borrow().cipher()
     }
 
-    /// What has to be sent for the session itself.
+    /// Takes the pending TLS control messages.
     pub fn take_reply(&self) -> Vec<u8> {
         self.reply.take()
     }
 
-    /// Memory to receive into; it comes back by [`Tls::open`].
+    /// Takes the receive buffer. Return it with [`Tls::decrypt`].
     pub fn memory(&self) -> Vec<u8> {
         let mut memory = self.received.take();
         memory.resize(RECEIVE_BYTES, 0);
         memory
     }
 
-    /// Opens the first `received` bytes of `memory`; as much content as fits goes to the front of `into`. Says how much that is.
+    /// Decrypts the first `received` bytes of `buffer` into `out`, and keeps the plaintext that does not fit.
+    /// Returns the bytes written.
     pub fn open(&self, mut memory: Vec<u8>, received: usize, into: &mut [u8]) -> Result<usize, Broken> {
         let mut later = self.opened.borrow_mut();
         later.clear();
@@ -81,7 +80,7 @@ impl Tls {
         Ok(filled)
     }
 
-    /// Content that is there already.
+    /// Copies buffered plaintext into `out` and returns its length.
     pub fn take(&self, into: &mut [u8]) -> usize {
         let opened = self.opened.borrow();
         let rest = &opened[self.taken.get()..];
@@ -91,7 +90,8 @@ impl Tls {
         bytes
     }
 
-    /// Memory with the records of `content`, to be sent and then given back, and how long they are; none if the session is used up.
+    /// Returns the send buffer and the length of the TLS records in it, or `None` if the session cannot
+    /// encrypt more data. Recycle the buffer after sending.
     pub fn seal(&self, content: &[u8]) -> Option<(Vec<u8>, usize)> {
         let mut memory = self.sealed.take();
         let reply = self.reply.take();
@@ -105,7 +105,7 @@ impl Tls {
         Some((memory, filled))
     }
 
-    /// Keeps memory for the next content.
+    /// Keeps the send buffer for the next write.
     pub fn give_back(&self, sealed: Vec<u8>) {
         self.sealed.replace(sealed);
     }

@@ -11,7 +11,8 @@ use super::{Brokers, Client, Reached};
 /// How long a new topic may take to elect all its leaders.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Creates the topic if it does not exist, and waits until every partition has a leader. Also returns the connection settings.
+/// Creates the topic if it does not exist, and waits until every partition has a leader. Also returns the
+/// connection settings.
 pub async fn ensure_topic(
     brokers: Brokers,
     name: String,

@@ -1,8 +1,6 @@
-//! `bench commits`: the members of a group commit offsets, each one after the other, as fast as the broker answers.
+//! `bench commits`: the members of a group commit offsets in a closed loop, with one commit in flight each.
 //!
-//! | file | owns |
-//! |---|---|
-//! | `run` | a worker's life: its members join, wait for the start, commit, end |
+//! This module has the options and builds the report; `run` has the worker.
 
 mod run;
 
@@ -43,7 +41,8 @@ pub struct CommitsArgs {
     /// CPU cores that generate the load, such as 1, 0-3 or 0,2 [default: the last core]
     #[arg(long, value_name = "CORES")]
     cores: Option<String>,
-    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each core
+    /// Busy-poll instead of sleeping: removes the client's wake-up time from latencies, but uses 100% of each
+    /// core
     #[arg(long)]
     spin: bool,
     /// Measurement time, excluding the warm-up
@@ -77,7 +76,7 @@ impl CommitsArgs {
         units::whole_seconds(self.warmup)
     }
 
-    /// Warm-up and measured time.
+    /// The warm-up plus the measurement time.
     fn end_ns(&self) -> u64 {
         self.warmup_seconds() * INTERVAL_NS + self.duration.as_nanos() as u64
     }

@@ -1,4 +1,4 @@
-//! A worker's life on its core: its members join, wait for the start, commit one by one, and leave.
+//! The worker of `bench commits`: its group members join, wait for the start, commit in a loop, and leave.
 
 use std::cell::{Cell, RefMut};
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use crate::timeline::Timeline;
 const TICK: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// All that a worker needs, to be taken to its thread.
+/// The configuration of a worker, which is sent to its thread.
 pub struct WorkerSetup {
     args: CommitsArgs,
     brokers: Brokers,
@@ -31,7 +31,7 @@ pub struct WorkerSetup {
 }
 
 impl WorkerSetup {
-    /// The setup of worker `number` of `workers`: it has each `workers`-th member.
+    /// Configures worker `index` of `workers`. Members are assigned to workers round-robin.
     pub fn new(
         args: &CommitsArgs,
         brokers: &Brokers,
@@ -48,7 +48,7 @@ impl WorkerSetup {
     }
 }
 
-/// What the members of a worker count together.
+/// The statistics that the members of a worker share.
 struct Tally {
     clock: Clock,
     timeline: Timeline,
@@ -57,7 +57,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// The interval in which an event counts that happens at `now_ns`.
+    /// Advances the timeline and returns the interval that contains `now_ns`.
     fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
         self.timeline.roll(now_ns);
         self.timeline.current()
@@ -79,7 +79,7 @@ impl Tally {
         interval.reconnects += 1;
     }
 
-    /// The run cannot go on.
+    /// Stops all members of the worker with a fatal error.
     fn fail(&self, error: ClientError) -> Result<(), BenchError> {
         self.has_failed.set(true);
         Err(error.into())
@@ -87,14 +87,14 @@ impl Tally {
 }
 
 impl Worker for WorkerSetup {
-    /// The members, each with its partitions, settled in the group.
+    /// The members of the stable group, each with its partitions.
     type Ready = Vec<(Member, Vec<i32>)>;
-    /// When its last commit completed, since the start of the run.
+    /// Completion time of the last commit, in nanoseconds since the start of the run.
     type End = u64;
 
     async fn prepare(self) -> Result<Self::Ready, BenchError> {
         let WorkerSetup { args, brokers, members } = self;
-        // Members commit what they are told to, whatever the group assigns them.
+        // Members commit their configured partitions, regardless of the group's assignment.
         let nothing = || Subscription { topic: args.topic.clone(), partitions: Vec::new() };
         let join = async || {
             let mut member =
@@ -183,7 +183,7 @@ async fn reconnect(member: &mut Member, tally: &Tally) -> Result<(), BenchError>
     Ok(())
 }
 
-/// Hands over the seconds in which no commit completes.
+/// Advances the timeline, so that intervals are published even if no commit completes.
 async fn hand_over_seconds(tally: &Tally) -> Infallible {
     loop {
         sleep(TICK).await;

@@ -1,4 +1,4 @@
-//! Which records of transactions a consumer sees.
+//! The isolation level of a consumer.
 
 use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
 
@@ -14,7 +14,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// The number that stands for it in requests.
+    /// The `isolation_level` of Fetch requests.
     pub fn level(self) -> i8 {
         match self {
             Isolation::ReadUncommitted => READ_UNCOMMITTED,

@@ -1,13 +1,14 @@
-//! `bench consume`: reads a topic as fast as it can, and measures how long after their intended send time records arrive.
+//! `bench consume`: reads a topic at full speed, and measures the latency from each record's intended send
+//! time to its arrival.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `isolation` | which records of transactions are seen |
-//! | `session` | a fetch session: which partitions a request names (KIP-227) |
-//! | `tally` | what a batch counts for |
-//! | `sequence` | whether records come once and in order |
-//! | `verification` | what was found wrong |
-//! | `run` | one consumer: connections, leaders, the end |
+//! | `isolation` | isolation levels |
+//! | `session` | incremental fetch sessions (KIP-227) |
+//! | `partition_checker` | counting and verification of fetched batches |
+//! | `sequence` | detection of gaps, duplicates and reordering |
+//! | `verification` | counts of verification failures |
+//! | `run` | one consumer: connections, leader changes, stop conditions |
 //! | `share/` | consumers of a share group |
 
 mod isolation;
@@ -37,7 +38,7 @@ pub use isolation::Isolation;
 pub use run::{ConsumerEnd, ConsumerSetup, GroupPlan, ReadyConsumer, Until};
 pub use verification::Verification;
 
-/// Where reading starts.
+/// The starting position of consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Start {
     /// Start at the log end offset and measure end-to-end latency
@@ -54,7 +55,8 @@ pub struct ConsumeArgs {
     /// Starting position
     #[arg(long, value_enum, default_value = "tail")]
     from: Start,
-    /// Measurement time, excluding the warm-up [default: 10s with --from tail, until the log end with --from beginning]
+    /// Measurement time, excluding the warm-up [default: 10s with --from tail, until the log end with --from
+    /// beginning]
     #[arg(long, value_parser = units::parse_duration)]
     duration: Option<Duration>,
     /// Warm-up time before measurement starts, rounded up to whole seconds
@@ -66,8 +68,8 @@ pub struct ConsumeArgs {
     /// Make every consumer read all partitions, as if each were in its own group
     #[arg(long, conflicts_with = "group")]
     fan_out: bool,
-    /// Consume as members of this consumer group, which must have no other members. Starts at the committed offsets, or at --from
-    /// where there are none. Offsets are committed every 5 seconds and at the end
+    /// Consume as members of this consumer group, which must have no other members. Starts at the committed
+    /// offsets, or at --from where there are none. Offsets are committed every 5 seconds and at the end
     #[arg(long)]
     group: Option<String>,
     /// Fail if no broker responds for this long while reading to the log end; ignored with --duration
@@ -83,12 +85,12 @@ pub struct ConsumeArgs {
     output: OutputArgs,
 }
 
-/// How records are fetched and checked.
+/// Fetch and verification options.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Consumer")]
 pub struct FetchArgs {
-    /// Skip verification. By default, record checksums and sequence numbers and batch CRCs and offsets are checked, and the exit
-    /// status is 1 if any record is lost, duplicated, out of order or corrupt
+    /// Skip verification. By default, record checksums and sequence numbers and batch CRCs and offsets are
+    /// checked, and the exit status is 1 if any record is lost, duplicated, out of order or corrupt
     #[arg(long)]
     pub no_verify: bool,
     /// Isolation level [default: read_uncommitted, or read_committed with --transactional]
@@ -109,7 +111,7 @@ pub struct FetchArgs {
 }
 
 impl FetchArgs {
-    /// Refuses what no broker could serve.
+    /// Rejects fetch sizes above 256 MiB.
     pub fn check(&self) -> Result<(), BenchError> {
         match self.fetch_max_bytes.max(self.partition_max_bytes) {
             bytes if bytes > 256 << 20 => Err(BenchError::Option(format!(
@@ -119,17 +121,17 @@ impl FetchArgs {
         }
     }
 
-    /// Whether no record of an aborted or open transaction may arrive.
+    /// Whether the isolation level is `read_committed`.
     pub fn is_committed_only(&self) -> bool {
         self.isolation == Some(Isolation::ReadCommitted)
     }
 
-    /// The number of the isolation level in requests.
+    /// The wire value of the isolation level.
     fn isolation_level(&self) -> i8 {
         self.isolation.unwrap_or(Isolation::ReadUncommitted).level()
     }
 
-    /// The options as a report shows them.
+    /// The settings for the report.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
             ("verify", (!self.no_verify).to_string()),
@@ -145,9 +147,9 @@ impl FetchArgs {
     }
 }
 
-/// Reading from the tail without `--duration` lasts this long.
+/// The default `--duration` with `--from tail`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
-/// Reading to the end has no time limit but this.
+/// The effectively unlimited duration of a run that reads to the log end.
 const NO_LIMIT: Duration = Duration::from_secs(7 * 86_400);
 
 impl ConsumeArgs {
@@ -160,7 +162,7 @@ impl ConsumeArgs {
         units::whole_seconds(self.warmup)
     }
 
-    /// Warm-up and measured time, at most.
+    /// The warm-up plus the maximum measurement time.
     fn end_ns(&self) -> u64 {
         let duration = self.duration.unwrap_or(match self.from {
             Start::Tail => DEFAULT_DURATION,
@@ -257,7 +259,7 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     outcome.ends.into_iter().for_each(|ended| end.add(ended));
     let (last_arrival_ns, lag) = (end.last_arrival_ns, end.lag);
     let end_ns = match (args.from, args.duration, &outcome.interruption) {
-        // Reading to the end ends with its last record, not with the second in which it lay.
+        // A run that reads to the log end stops at its last record, not at the end of that interval.
         (Start::Beginning, None, None) => last_arrival_ns,
         // The records of the last fetch count, so its time does too.
         _ => outcome.end_ns.max(last_arrival_ns),
@@ -289,7 +291,7 @@ fn measure(args: &ConsumeArgs) -> Result<Report, BenchError> {
     Ok(report)
 }
 
-/// The report of what consumers gathered between the warm-up and `end_ns`.
+/// Builds the report of the consumers for the time between the warm-up and `end_ns`.
 pub fn reading_report(
     collector: &Collector,
     end: ConsumerEnd,
@@ -311,7 +313,7 @@ pub fn reading_report(
     report
 }
 
-/// The topic, and how its brokers were reached.
+/// Returns the topic's metadata and the connection settings.
 async fn find(args: ConsumeArgs, brokers: Brokers) -> Result<(Topic, Reached), BenchError> {
     let client = brokers.client();
     match client.topic(&args.target.topic, false).await {
@@ -363,7 +365,7 @@ pub(crate) mod tests {
             assert_eq!((report.records, report.payload_bytes), (1000, 100_000), "{options}");
             let verification = report.verification.as_ref().expect("verified");
             assert_eq!((verification.checked, verification.is_sound()), (1000, true), "{verification:?}");
-            report.verdict().expect("nothing is wrong");
+            report.verdict().expect("the run passes");
         }
         assert!(consume(&broker, "--no-verify").verification.is_none());
     }
@@ -423,12 +425,12 @@ pub(crate) mod tests {
             let report = consume(&broker, "");
             let found = report.verification.clone().expect("verified");
             assert_eq!((found.lost > 0, found.duplicated > 0), expected, "{found:?}");
-            let verdict = report.verdict().expect_err("something is wrong").to_string();
+            let verdict = report.verdict().expect_err("the run fails").to_string();
             assert!(verdict.contains("verification failed"), "{verdict}");
         }
     }
 
-    /// The log as a broker would have it that does not know of its mistake: offsets follow each other.
+    /// Reassigns consecutive offsets, as in the log of a broker that has silently lost or duplicated a batch.
     fn renumbered(mut log: Log) -> Log {
         log.end = 0;
         for bytes in &mut log.batches {

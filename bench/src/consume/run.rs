@@ -1,4 +1,5 @@
-//! A consumer: one connection per leader (or several), each with a fetch session, begun again when leaders change.
+//! A consumer with one or more connections per leader. Each has a fetch session, which is reopened when
+//! leaders change.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ use crate::member::Member;
 use crate::stats::Interval;
 use crate::timeline::Timeline;
 
-/// Kafka's error codes that a consumer treats in its own way.
+/// Kafka error codes that the consumer handles specially.
 mod code {
     pub const OFFSET_OUT_OF_RANGE: i16 = 1;
     pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
@@ -43,26 +44,26 @@ const TICK: Duration = Duration::from_millis(100);
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 /// How long the end of a run waits for the log end offsets.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);
-/// As often as Kafka's consumers commit by default (`auto.commit.interval.ms`).
+/// Kafka's default `auto.commit.interval.ms`.
 const COMMIT_PERIOD_NS: u64 = 5_000_000_000;
-/// A stamp that is further in the past is none of a running load.
+/// Older records are not from a running producer, and are excluded from the total latency.
 const OLDEST_STAMP_NS: u64 = 3_600_000_000_000;
 
-/// When a consumer has read enough.
 #[derive(Debug, Clone)]
 pub enum Until {
-    /// When the run's time is over.
+    /// Stop when the run's duration has elapsed.
     Time,
-    /// When it has read what was there when it began.
+    /// Stop at the log end offsets from before the run.
     End {
-        /// It fails when no broker has answered for so long.
+        /// The consumer fails if no broker responds for this long.
         give_up_after: Duration,
     },
-    /// When the run's producers have ended and it has read what they wrote, or the producers' drain time is over once more.
+    /// Stop at the log end after the run's producers have finished, or at the latest twice `drain` after the
+    /// end of the schedule.
     Producers {
-        /// How many of them have not ended.
+        /// The number of producers that are still running.
         left: Arc<AtomicUsize>,
-        /// How long to go on without them.
+        /// The producers' drain timeout.
         drain: Duration,
     },
 }
@@ -70,28 +71,23 @@ pub enum Until {
 /// The group of a run's consumers.
 #[derive(Debug, Clone)]
 pub struct GroupPlan {
-    /// Its name.
     pub group: String,
-    /// How many consumers the run has.
+    /// The number of consumers in the run.
     pub members: usize,
 }
 
-/// All that a consumer needs, to be taken to its thread.
+/// The configuration of a consumer, which is sent to its thread.
 #[derive(Debug, Clone)]
 pub struct ConsumerSetup {
-    /// Which topic.
     pub target: TargetArgs,
     pub brokers: Brokers,
     pub fetch: FetchArgs,
-    /// The partitions to read, unless a group decides.
+    /// The partitions to read. A group's assignment replaces them.
     pub partitions: Vec<i32>,
-    /// The group, if there is one.
     pub group: Option<GroupPlan>,
-    /// Where to begin.
     pub start: Start,
-    /// When to end.
     pub until: Until,
-    /// When counting starts, since the start of the run.
+    /// The end of the warm-up, since the start of the run.
     pub warmup_ns: u64,
     /// Whether to measure latency.
     pub latency: bool,
@@ -107,14 +103,12 @@ pub struct ConsumerEnd {
     pub lag: u64,
     /// Records without a stamp.
     pub unstamped: u64,
-    /// What was wrong with what was read.
     pub verification: Verification,
-    /// How many different records of each source were read from each partition.
+    /// The number of distinct records read, by partition and source.
     pub distinct: BTreeMap<(i32, u32), u64>,
 }
 
 impl ConsumerEnd {
-    /// Adds another consumer's.
     pub fn add(&mut self, other: ConsumerEnd) {
         self.last_arrival_ns = self.last_arrival_ns.max(other.last_arrival_ns);
         self.stopped_early |= other.stopped_early;
@@ -125,7 +119,7 @@ impl ConsumerEnd {
     }
 }
 
-/// A consumer that waits for the start.
+/// A consumer that has resolved its offsets and waits for the start.
 pub struct ReadyConsumer {
     setup: ConsumerSetup,
     topic: Topic,
@@ -135,29 +129,29 @@ pub struct ReadyConsumer {
     ends: Option<BTreeMap<i32, i64>>,
 }
 
-/// A consumer at work.
+/// The state of a running consumer.
 struct Reader {
     setup: ConsumerSetup,
     /// For metadata and offsets. Fetches use their own connections.
     client: Client,
     clock: Clock,
     checks: Checks,
-    /// When a broker has last answered, since the start of the run.
+    /// The time of the latest fetch response, since the start of the run.
     heard_ns: Cell<u64>,
-    /// Where each partition has been read to.
+    /// The next offset to fetch, by partition.
     positions: RefCell<BTreeMap<i32, i64>>,
-    /// Where reading ends, once that is known.
+    /// The offsets at which to stop, once they are known.
     ends: RefCell<Option<BTreeMap<i32, i64>>>,
     tallies: RefCell<BTreeMap<i32, PartitionTally>>,
     end: RefCell<ConsumerEnd>,
     timeline: Timeline,
     stopped: Cell<bool>,
-    /// Some connection broke or a leader moved: all connections of this round end.
+    /// Set when a connection fails or a leader changes. All fetch loops then end and are restarted.
     restart: Cell<bool>,
 }
 
 impl ConsumerSetup {
-    /// Finds out where to begin, and where to end if that is known.
+    /// Joins the group, if any, and resolves the start offsets and, if they are known, the end offsets.
     pub async fn prepare(mut self) -> Result<ReadyConsumer, BenchError> {
         let client = self.brokers.client();
         let member = self.join(&client).await?;
@@ -185,7 +179,7 @@ impl ConsumerSetup {
         if self.fetch.is_committed_only() { OffsetSpec::LatestCommitted } else { OffsetSpec::Latest }
     }
 
-    /// Enters the group, if there is one, and waits until all the run's consumers are in it.
+    /// Joins the group, if any, and waits until all consumers of the run are members.
     async fn join(&self, client: &Client) -> Result<Option<Member>, ClientError> {
         let Some(plan) = &self.group else {
             return Ok(None);
@@ -209,10 +203,11 @@ impl ConsumerSetup {
 }
 
 impl ReadyConsumer {
-    /// Reads until the end.
+    /// Reads until the stop condition is met.
     pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ConsumerEnd, BenchError> {
         let ReadyConsumer { setup, topic, client, member, positions, ends } = self;
-        // What a consumer of the run's own producers reads was meant to be sent in the run; others may be late.
+        // The run's own producers share its schedule, so their warm-up records are excluded exactly. External
+        // producers may be behind theirs.
         let counted_from = match setup.until {
             Until::Producers { .. } => clock.unix_ns(setup.warmup_ns),
             Until::Time | Until::End { .. } => clock.unix_ns(setup.warmup_ns).saturating_sub(OLDEST_STAMP_NS),
@@ -244,7 +239,7 @@ impl ReadyConsumer {
         let outcome = reader.read(topic).await;
         reader.stopped.set(true);
         let finished_ns = clock.now_ns();
-        // At once, because the logs continue to grow.
+        // Measure the lag immediately, because the logs continue to grow.
         let is_timed = outcome.is_ok() && matches!(reader.setup.until, Until::Time);
         let lag = if is_timed { reader.lag().await } else { 0 };
         if let Some(committing) = committing {
@@ -263,7 +258,7 @@ impl ReadyConsumer {
     }
 }
 
-/// The partitions by the broker that leads them, in at most `connections` groups each.
+/// Groups the partitions by leader and connection index, with at most `connections` groups per leader.
 fn by_connection(topic: &Topic, partitions: &[i32], connections: usize) -> BTreeMap<(i32, usize), Vec<i32>> {
     let leaders = leaders(topic);
     let mut groups: BTreeMap<(i32, usize), Vec<i32>> = BTreeMap::new();
@@ -275,7 +270,8 @@ fn by_connection(topic: &Topic, partitions: &[i32], connections: usize) -> BTree
 }
 
 impl Reader {
-    /// Reads until the end, in rounds: a round lasts until a connection breaks or a leader moves.
+    /// Reads until the stop condition is met, in rounds. A round lasts until a connection fails or a leader
+    /// changes.
     async fn read(&self, mut topic: Topic) -> Result<(), ClientError> {
         loop {
             self.restart.set(false);
@@ -311,14 +307,14 @@ impl Reader {
 
     async fn read_connection(&self, topic: &Topic, leader: i32, group: Vec<i32>) -> Result<(), ClientError> {
         let outcome = self.fetch_loop(topic, leader, &group).await;
-        // Who has come to the end leaves the others alone.
+        // A connection that has reached its end offsets does not restart the others.
         if !self.are_read(self.positions_of(&group)) {
             self.restart.set(true);
         }
         outcome
     }
 
-    /// Whether nothing but an answer would end the run, and none has come for too long.
+    /// Whether a run without a time limit has received no response for `give_up_after`.
     fn is_given_up(&self) -> bool {
         let silence = Duration::from_nanos(self.clock.now_ns().saturating_sub(self.heard_ns.get()));
         matches!(self.setup.until, Until::End { give_up_after } if silence > give_up_after)
@@ -341,7 +337,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Fetches until the round is over, or until the SASL session has to be renewed, in which case it returns true.
+    /// Fetches until the round is over, or until the SASL session has to be renewed, in which case it returns
+    /// true.
     async fn pipeline(
         &self,
         topic: &Topic,
@@ -371,7 +368,7 @@ impl Reader {
             if !self.accept(session, &response) {
                 return Ok(false);
             }
-            // The next request leaves before this answer is looked at, so that the broker works meanwhile.
+            // Send the next request before processing this response, so that the broker works concurrently.
             let before: BTreeMap<i32, i64> = self.advance(socket, session, &response)?;
             let over = self.is_over() || self.group_is_read(session);
             let is_last = over || renewal_time.is_some_and(|time| Instant::now() >= time);
@@ -423,7 +420,8 @@ impl Reader {
         }
     }
 
-    /// Takes the answer's own error and session; false if the connection should be begun again.
+    /// Applies the top-level error code and the session id of a response. Returns false if the fetch loop
+    /// must restart.
     fn accept(&self, session: &mut Session, response: &FetchResponse<'_>) -> bool {
         match response.error_code {
             0 => session.answered(response.session_id),
@@ -436,7 +434,8 @@ impl Reader {
         true
     }
 
-    /// Moves the session past what arrived; returns where the partitions with data stood before.
+    /// Advances the session past the fetched batches. Returns the previous positions of the partitions that
+    /// had data.
     fn advance(
         &self,
         socket: &Socket,
@@ -460,7 +459,7 @@ impl Reader {
                     }
                 }
                 code::OFFSET_OUT_OF_RANGE => {
-                    // Retention removed what we wanted to read: go on with what is left.
+                    // Retention has deleted the requested offset. Continue at the log start offset.
                     self.interval().count_error(ErrorCode(data.error_code).name(), 1);
                     session.advance(data.partition_index, data.log_start_offset.max(0));
                 }
@@ -508,13 +507,13 @@ impl Reader {
         self.ends.borrow().is_some() && positions.all(|(partition, offset)| self.is_read(partition, offset))
     }
 
-    /// Whether the partition is to be read up to an end, and that is reached.
+    /// Whether the end offsets are known and `offset` has reached that of the partition.
     fn is_read(&self, partition: i32, offset: i64) -> bool {
         let ends = self.ends.borrow();
         ends.as_ref().is_some_and(|ends| ends.get(&partition).is_none_or(|end| offset >= *end))
     }
 
-    /// The partitions that have not been read to their end.
+    /// The partitions that have not reached their end offsets.
     fn unread(&self) -> Vec<i32> {
         let positions = self.positions.borrow();
         let unread = positions.iter().filter(|(partition, offset)| !self.is_read(**partition, **offset));
@@ -526,7 +525,7 @@ impl Reader {
         group.iter().map(move |partition| (*partition, positions[partition]))
     }
 
-    /// Hands over seconds while nothing arrives, and ends the run when its time is over.
+    /// Publishes intervals while no records arrive, and checks the stop condition.
     async fn tick(self: Rc<Self>) {
         while !self.stopped.get() {
             let end_ns = self.timeline.end_ns();
@@ -542,7 +541,7 @@ impl Reader {
                     }
                     Until::Producers { left, .. } => {
                         if left.load(Ordering::Acquire) == 0 && self.ends.borrow().is_none() {
-                            // Without an answer the next tick asks again.
+                            // On failure, the next tick retries.
                             let ends = self.find_ends().await.ok();
                             self.ends.replace(ends);
                         }
@@ -553,7 +552,7 @@ impl Reader {
         }
     }
 
-    /// Commits where the partitions have been read to, every few seconds and at the end, and leaves the group.
+    /// Commits the positions periodically and at the end, then leaves the group.
     async fn commit_while_reading(self: Rc<Self>, mut member: Member) {
         loop {
             let next_ns = self.clock.now_ns() + COMMIT_PERIOD_NS;
@@ -571,7 +570,8 @@ impl Reader {
         }
     }
 
-    /// The end of each partition as it is now. Committed records may come right before it, and their transactions are about to be known as ended.
+    /// Returns the high watermarks, even with `read_committed`: the last stable offset excludes committed
+    /// transactions whose markers are still pending.
     async fn find_ends(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
         Ok(self.setup.offsets(&self.client, OffsetSpec::Latest).await?.1)
     }
@@ -586,7 +586,7 @@ impl Reader {
         ends.iter().filter_map(lag).sum()
     }
 
-    /// The interval in which an event counts that happens now.
+    /// Advances the timeline and returns the current interval.
     fn interval(&self) -> RefMut<'_, Interval> {
         self.timeline.roll(self.clock.now_ns());
         self.timeline.current()

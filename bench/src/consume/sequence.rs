@@ -1,25 +1,24 @@
-//! Whether every record of every source arrives once and in order: a pure core, one for each partition.
+//! Checks that the records of each source arrive exactly once and in order. A pure core, with one instance
+//! per partition.
 
 use std::collections::BTreeMap;
 
-/// So many gaps are remembered; what fills an older one counts as a repetition.
+/// Further gaps are not recorded, so a record that fills one counts as a duplicate.
 const MOST_GAPS: usize = 65_536;
 
-/// How a record stands to those before it.
+/// The order of a record relative to the earlier records of its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// The next one.
     Next,
-    /// So many before it have not come.
+    /// This many records before it are missing.
     After(u64),
-    /// It fills a gap: it comes later than its successors.
+    /// The record arrived after its successors and fills a gap.
     Late,
-    /// It has been there already.
     Again,
 }
 
 impl Place {
-    /// What a live line calls it, unless it is as it should be.
+    /// The error name in progress lines and reports; `None` for a record that is in order.
     pub fn name(self) -> Option<&'static str> {
         match self {
             Place::Next => None,
@@ -30,13 +29,13 @@ impl Place {
     }
 }
 
-/// The records of one source.
+/// The sequence state of one source.
 #[derive(Debug, Clone, Default)]
 struct Sequence {
     next: u64,
-    /// Gaps by their beginnings, with their ends.
+    /// Maps the start of each gap to its exclusive end.
     gaps: BTreeMap<u64, u64>,
-    /// Records that came, each counted once.
+    /// The number of distinct records received.
     distinct: u64,
 }
 
@@ -74,23 +73,22 @@ impl Sequence {
     }
 }
 
-/// The sources of one partition.
+/// The sequence states of all sources in one partition.
 #[derive(Debug, Default)]
 pub struct Sequences {
     sources: Vec<(u32, Sequence)>,
-    /// Where the source of the last record is.
+    /// The index in `sources` of the previous record's source.
     last: usize,
-    /// Whether reading began with the partition's first record, so that each source must begin with its own.
+    /// Whether reading began at offset 0, in which case each source must start at sequence number 0.
     from_first: bool,
 }
 
 impl Sequences {
-    /// Nothing read yet.
     pub fn new(from_first: bool) -> Sequences {
         Sequences { from_first, ..Sequences::default() }
     }
 
-    /// Record `number` of `source` has arrived.
+    /// Records the arrival of sequence number `number` from `source`.
     #[inline]
     pub fn see(&mut self, source: u32, number: u64) -> Place {
         if self.sources.get(self.last).is_none_or(|(known, _)| *known != source) {
@@ -107,7 +105,7 @@ impl Sequences {
         })
     }
 
-    /// How many different records of each source have come.
+    /// The number of distinct records received from each source.
     pub fn distinct(&self) -> impl Iterator<Item = (u32, u64)> + '_ {
         self.sources.iter().map(|(source, sequence)| (*source, sequence.distinct))
     }
@@ -125,7 +123,7 @@ mod tests {
     fn records_in_order_are_all_that_is_wanted() {
         let mut sequences = Sequences::new(true);
         assert!((0..1000).all(|number| sequences.see(7, number) == Place::Next));
-        assert!((0..1000).all(|number| sequences.see(8, number) == Place::Next), "each source for itself");
+        assert!((0..1000).all(|number| sequences.see(8, number) == Place::Next), "sources are independent");
         assert_eq!(sequences.distinct().collect::<Vec<_>>(), [(7, 1000), (8, 1000)]);
     }
 

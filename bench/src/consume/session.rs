@@ -1,24 +1,25 @@
-//! A fetch session of one connection (KIP-227): the first request names all partitions, later ones only those whose position moved.
+//! The incremental fetch session of one connection (KIP-227). The first request lists all partitions, and
+//! later ones only those whose position has changed.
 //!
-//! With thousands of partitions of which few have data, that keeps requests and answers small. A pure core: positions in,
-//! partitions to name out.
+//! This keeps requests and responses small when only a few of thousands of partitions have data. The module
+//! performs no I/O.
 
 use std::collections::BTreeMap;
 
 /// Session id and epoch of a request that opens a session.
 const OPENING: (i32, i32) = (0, 0);
 
-/// What the connection reads, and what the broker knows of it.
+/// The client's side of a fetch session.
 #[derive(Debug)]
 pub struct Session {
     id: i32,
     epoch: i32,
-    /// Next offset of each partition, and whether the broker has been told.
+    /// The next offset of each partition, and whether it has been sent to the broker.
     positions: BTreeMap<i32, (i64, bool)>,
 }
 
 impl Session {
-    /// A session that is to be opened, from these positions.
+    /// Starts at these positions. The first request opens the session.
     pub fn new(positions: impl IntoIterator<Item = (i32, i64)>) -> Session {
         let positions =
             positions.into_iter().map(|(partition, offset)| (partition, (offset, false))).collect();
@@ -30,7 +31,7 @@ impl Session {
         (self.id, self.epoch)
     }
 
-    /// The partitions that the next request names, with their positions; from here on the broker knows them.
+    /// Returns the partitions and positions for the next request, and marks them as sent.
     pub fn name_partitions(&mut self) -> Vec<(i32, i64)> {
         let opening = (self.id, self.epoch) == OPENING;
         let mut named = Vec::new();
@@ -43,20 +44,20 @@ impl Session {
         named
     }
 
-    /// The broker answered with this session id.
+    /// Applies the session id of a successful response.
     pub fn answered(&mut self, session_id: i32) {
         if session_id == 0 {
-            // The broker keeps no session for us: everything is named every time.
+            // The broker has not created a session, so every request is a full fetch.
             (self.id, self.epoch) = OPENING;
         } else if self.id == session_id {
-            // Epochs run from 1 to the largest and start again at 1 (`FetchMetadata.nextEpoch`).
+            // The epoch wraps from `i32::MAX` to 1 (`FetchMetadata.nextEpoch`).
             self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         } else {
             (self.id, self.epoch) = (session_id, 1);
         }
     }
 
-    /// The broker lost the session: open another.
+    /// Makes the next request open a new session, after the broker has lost this one.
     pub fn reopen(&mut self) {
         (self.id, self.epoch) = OPENING;
     }
@@ -66,7 +67,7 @@ impl Session {
         self.positions.get(&partition).map(|(offset, _)| *offset)
     }
 
-    /// Reading goes on at `offset`.
+    /// Sets the next offset to fetch.
     pub fn advance(&mut self, partition: i32, offset: i64) {
         self.positions.insert(partition, (offset, false));
     }

@@ -1,4 +1,5 @@
-//! What fetched bytes count for: records, bytes, latencies from their stamps, and whether they are what they should be.
+//! Counts and verifies the fetched batches of a partition, and derives latencies from the stamps in their
+//! records.
 
 use protocol::client::isolation::AbortedTransactions;
 use protocol::messages::fetch::AbortedTransaction;
@@ -9,52 +10,53 @@ use super::verification::Verification;
 use crate::payload::{self, Contents, Stamp};
 use crate::stats::Interval;
 
-/// No batch of a run is larger after decompression.
+/// Limit on the decompressed size of one batch.
 const MOST_DECOMPRESSED_BYTES: usize = 1 << 30;
 
-/// What to look at besides counting.
+/// The measurements and checks to perform besides counting.
 #[derive(Debug, Clone, Copy)]
 pub struct Checks {
-    /// Measure the latency of records that were meant to be sent at this moment or later, nanoseconds since 1970.
+    /// Enables latency measurement. Records with an intended send time before this Unix time in nanoseconds
+    /// count as warm-up.
     pub latency_from: Option<u64>,
-    /// Check checksums, numbers and offsets.
+    /// Whether to verify checksums, sequence numbers and offsets.
     pub verify: bool,
-    /// No record of an aborted transaction counts.
+    /// Whether to skip the records of aborted transactions.
     pub committed_only: bool,
 }
 
-/// What a fetch has brought of one partition.
+/// The data of one partition in a fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct Fetched<'a> {
-    /// Batches, the last of which may be cut.
+    /// Record batches. The last one may be truncated.
     pub bytes: &'a [u8],
-    /// The offset that was asked for.
+    /// The fetch offset.
     pub position: i64,
-    /// The aborted transactions among them, for readers of committed records.
+    /// The aborted transactions in these batches, with `read_committed`.
     pub aborted: Option<&'a [AbortedTransaction<'a>]>,
 }
 
-/// What has been read of one partition.
+/// The verification state of one partition.
 #[derive(Debug, Default)]
 pub struct PartitionTally {
-    /// Its number, for messages.
+    /// The partition index, for error messages.
     pub partition: i32,
-    /// Its sources.
     pub sequences: Sequences,
-    /// Their records in transactions that were aborted on purpose, which are numbered by themselves.
+    /// The records of deliberately aborted transactions, which are numbered separately.
     aborted: Sequences,
 }
 
-/// What came out of one partition's bytes.
+/// The result of processing the fetched data of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tallied {
-    /// Where reading goes on.
+    /// The next offset to fetch.
     pub next_offset: i64,
     /// Records that carry no stamp.
     pub unstamped: u64,
 }
 
-/// Where reading goes on after `bytes`, found from the batch headers alone; `position` if they hold no whole batch.
+/// Returns the offset after the last complete batch in `bytes`, or `position` if there is none. Reads only
+/// batch headers.
 pub fn next_offset(bytes: &[u8], position: i64) -> Result<i64, BatchError> {
     let mut next = position;
     for batch in iter_batches(bytes).tolerate_cut_tail() {
@@ -64,13 +66,13 @@ pub fn next_offset(bytes: &[u8], position: i64) -> Result<i64, BatchError> {
 }
 
 impl PartitionTally {
-    /// Nothing read yet; `from_first` if reading begins with the partition's first record.
+    /// `from_beginning` means that reading starts at offset 0.
     pub fn new(partition: i32, from_first: bool) -> PartitionTally {
         let sequences = || Sequences::new(from_first);
         PartitionTally { partition, sequences: sequences(), aborted: sequences() }
     }
 
-    /// Counts the whole batches that were fetched into `interval`. They arrived at `arrived_unix_ns`.
+    /// Verifies the complete batches in `fetched` and adds them to `interval`.
     pub fn count(
         &mut self,
         fetched: &Fetched<'_>,
@@ -129,7 +131,7 @@ impl PartitionTally {
         Ok(tallied)
     }
 
-    /// Compares a record with its checksum and with those before it.
+    /// Verifies a record's checksum and sequence number.
     #[inline]
     fn verify(
         &mut self,
@@ -167,13 +169,14 @@ impl PartitionTally {
     }
 }
 
-/// What is wrong with a batch whose predecessor ended before `expected`.
+/// Checks a batch's CRC, its record count, and that it contains the offset `expected`. Returns the error, if
+/// any.
 fn examine(batch: &BatchView<'_>, expected: i64) -> Option<String> {
     let offsets = batch.base_offset()..=batch.last_offset();
     if batch.check_crc().is_err() {
         return Some(format!("batch at offset {}: CRC mismatch", batch.base_offset()));
     }
-    // The first batch of a fetch may begin before the offset that was asked for.
+    // The first batch of a fetch may begin before the fetch offset.
     if !offsets.contains(&expected) {
         return Some(format!("batch has offsets {offsets:?}, expected offset {expected}"));
     }
@@ -196,12 +199,12 @@ mod tests {
         Fetched { bytes, position, aborted: None }
     }
 
-    /// A batch of records of one source, `numbers` long, at an offset.
+    /// Builds a batch from one source with the sequence numbers `numbers`.
     fn batch(base_offset: i64, numbers: std::ops::Range<u64>, compression: Compression) -> Vec<u8> {
         batch_of(base_offset, numbers, compression, None)
     }
 
-    /// The same, written in a transaction if it has a producer id; the outcome is what was meant.
+    /// Like `batch`. `transaction` holds the producer id, and whether the records are stamped as aborted.
     fn batch_of(
         base_offset: i64,
         numbers: std::ops::Range<u64>,
@@ -268,7 +271,7 @@ mod tests {
                 &mut interval,
                 &mut verification,
             )
-            .expect("sound");
+            .expect("valid");
         assert_eq!((interval.latency.len(), verification.checked), (2, 4));
         assert_eq!(interval.warmup_latency.map(|latency| latency.len()), Some(2));
     }
@@ -279,7 +282,7 @@ mod tests {
         let (mut interval, mut verification) = (Interval::new(0), Verification::default());
         let tallied = PartitionTally::new(0, false)
             .count(&fetched(&bytes, 2), ALL, 100, &mut interval, &mut verification)
-            .expect("sound");
+            .expect("valid");
         assert_eq!((tallied.next_offset, interval.records), (3, 1));
         assert!(verification.is_sound(), "{verification:?}");
     }
@@ -301,7 +304,7 @@ mod tests {
         // Two batches in the wrong order.
         let found = two(batch(0, 2..4, none), batch(2, 0..2, none));
         assert_eq!((found.lost, found.reordered), (0, 2));
-        // A flipped bit in a value, with the batch's CRC made right again.
+        // A flipped bit in a value, before and after the batch's CRC is recomputed.
         let mut bytes = batch(0, 0..2, none);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;
@@ -333,7 +336,7 @@ mod tests {
                     &mut interval,
                     &mut verification,
                 )
-                .expect("sound");
+                .expect("valid");
             assert_eq!(tallied.next_offset, 7);
             (interval.records, verification)
         };
@@ -342,11 +345,11 @@ mod tests {
         assert_eq!((records, found.is_sound()), (4, true), "{found:?}");
         let (records, found) = read(false, &[]);
         assert_eq!((records, found.is_sound()), (7, true), "{found:?}");
-        // The broker does not say that they are aborted.
+        // The broker omits the aborted transaction.
         let (_, found) = read(true, &[]);
         assert_eq!((found.aborted, found.violations()), (3, 3));
         assert!(found.text().contains("3 FROM ABORTED TRANSACTIONS"), "{}", found.text());
-        // The broker says so of committed ones.
+        // The broker reports a committed transaction as aborted.
         let wrong = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
         assert_eq!(read(true, &[told, wrong]).0, 0);
     }

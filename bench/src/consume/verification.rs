@@ -1,29 +1,29 @@
-//! What was found wrong with what was read.
+//! The results of verifying consumed records.
 
 use serde::Serialize;
 
 use super::sequence::Place;
 
-/// Counts of all that can be wrong.
+/// Counts of verified records and of each kind of violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Verification {
-    /// Records whose checksum and number were looked at.
+    /// Records whose checksum and sequence number were checked.
     pub checked: u64,
-    /// Records that never came: gaps in the numbers of a source.
+    /// Records that never arrived: gaps in the sequence numbers of a source.
     pub lost: u64,
-    /// Records that came again.
+    /// Records that arrived more than once.
     pub duplicated: u64,
-    /// Records that came after their successors.
+    /// Records that arrived after their successors.
     pub reordered: u64,
-    /// Records of aborted transactions that came to a reader of committed ones.
+    /// Records of aborted transactions that a `read_committed` consumer received.
     pub aborted: u64,
-    /// Records whose bytes have changed.
+    /// Records with a checksum mismatch.
     pub damaged: u64,
-    /// Batches whose CRC is wrong, or whose offsets do not follow those before.
+    /// Batches with a CRC mismatch or non-consecutive offsets.
     pub wrong_batches: u64,
     /// Records of other programs, which cannot be checked.
     pub foreign: u64,
-    /// The first thing that was wrong.
+    /// A description of the first violation.
     pub first: Option<String>,
     /// Whether any order is allowed, as in a share group.
     #[serde(skip)]
@@ -31,7 +31,7 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// Counts a record; `describe` says where it was, should it be wrong.
+    /// Counts an intact record. `describe` returns its location if it is a violation.
     #[inline]
     pub fn place(&mut self, place: Place, describe: impl Fn() -> String) {
         self.checked += 1;
@@ -56,21 +56,20 @@ impl Verification {
         });
     }
 
-    /// Counts a record of an aborted transaction, for who reads committed ones.
+    /// Counts a record of an aborted transaction that a `read_committed` consumer received.
     pub fn aborted(&mut self, describe: impl Fn() -> String) {
         self.aborted += 1;
         self.note(|| format!("{}: record of an aborted transaction", describe()));
     }
 
-    /// Counts a damaged record.
     pub fn damaged(&mut self, describe: impl Fn() -> String) {
         self.checked += 1;
         self.damaged += 1;
         self.note(|| format!("{}: record checksum mismatch", describe()));
     }
 
-    /// Sets the number of lost records, for who knows what there should have been: gaps may be records that were never acknowledged, and behind the
-    /// last record there is no gap.
+    /// Replaces the number of lost records with an exact one. Gaps alone are inexact: they may be
+    /// unacknowledged records, and do not reveal losses after the last record.
     pub fn settle_lost(&mut self, lost: u64) {
         self.lost = lost;
         if lost > 0 {
@@ -78,7 +77,6 @@ impl Verification {
         }
     }
 
-    /// Counts a wrong batch.
     pub fn wrong_batch(&mut self, what: String) {
         self.wrong_batches += 1;
         self.note(|| what);
@@ -88,17 +86,15 @@ impl Verification {
         self.first.get_or_insert_with(what);
     }
 
-    /// Whether nothing was wrong.
     pub fn is_sound(&self) -> bool {
         self.violations() == 0
     }
 
-    /// All that was wrong together.
+    /// The total number of violations.
     pub fn violations(&self) -> u64 {
         self.lost + self.duplicated + self.reordered + self.aborted + self.damaged + self.wrong_batches
     }
 
-    /// Adds another reader's.
     pub fn add(&mut self, other: Verification) {
         self.checked += other.checked;
         self.lost += other.lost;
@@ -111,7 +107,7 @@ impl Verification {
         self.first = self.first.take().or(other.first);
     }
 
-    /// One line for people.
+    /// A one-line summary.
     pub fn text(&self) -> String {
         if self.checked == 0 && self.is_sound() {
             return "nothing to verify".to_owned();

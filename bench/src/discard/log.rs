@@ -1,4 +1,4 @@
-//! The records that every partition seems to hold: made once, served as often as they are asked for.
+//! An in-memory log that is generated once and served for every partition.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -6,15 +6,16 @@ use uuid::Uuid;
 use crate::clock::unix_ms;
 use crate::payload::{BatchFields, Filling, Payload, PayloadPlan, Sizes, Stamp, finish};
 
-/// Whole batches in one piece of memory.
+/// Record batches in one contiguous buffer.
 pub struct PreparedLog {
     bytes: Bytes,
-    /// First offset and place of each batch, ascending, and behind them the end of both.
+    /// The base offset and byte position of each batch in ascending order, followed by the end offset and the
+    /// total size.
     batches: Vec<(i64, usize)>,
 }
 
 impl PreparedLog {
-    /// As many batches as `log_bytes` hold, and one at least.
+    /// Generates as many batches as fit into `log_bytes`, but at least one.
     pub fn new(sizes: Sizes, filling: Filling, batch_bytes: usize, log_bytes: usize) -> PreparedLog {
         let payload = Payload::new(&PayloadPlan { sizes, filling, keyed: false, batch_bytes });
         let source = Uuid::new_v4().as_u128() as u32;
@@ -48,12 +49,13 @@ impl PreparedLog {
         }
     }
 
-    /// The offset behind the last record.
+    /// The log end offset.
     pub fn end_offset(&self) -> i64 {
         self.batches.last().map_or(0, |(offset, _)| *offset)
     }
 
-    /// The batches from the one with `offset` on, at most `max_bytes` of them but one at least; nothing at the end.
+    /// Returns up to `max_bytes` of batches, but at least one, starting with the batch that contains
+    /// `offset`. Empty at the log end.
     pub fn read(&self, offset: i64, max_bytes: usize) -> Bytes {
         if offset >= self.end_offset() {
             return Bytes::new();
@@ -80,7 +82,7 @@ mod tests {
             let batches: Vec<_> = iter_batches(&bytes).map(|batch| batch.expect("whole")).collect();
             assert!(bytes.len() <= 2500 && batches[0].base_offset() == offset);
             batches.iter().for_each(|batch| batch.check_crc().expect("the right CRC"));
-            offset = batches.last().expect("one at least").next_offset();
+            offset = batches.last().expect("at least one").next_offset();
             reads += 1;
         }
         assert!(reads >= 4 && log.read(offset, 2500).is_empty());

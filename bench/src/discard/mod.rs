@@ -1,12 +1,12 @@
-//! `bench discard`: a server that speaks just enough of Kafka's protocol to be put under load, and does nothing with it.
+//! `bench discard`: a minimal Kafka server that discards all records.
 //!
-//! Produce is acknowledged at once and forgotten; Fetch is answered from memory. What a run reaches against it is what the load generator, the
-//! protocol and loopback TCP can do together: no broker can look better through the same generator.
+//! It acknowledges Produce requests immediately and serves Fetch requests from memory. A run against it
+//! measures the load generator, the protocol and loopback TCP, which gives an upper bound for any broker.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `log` | the records that every partition seems to hold |
-//! | `server` | connections and answers |
+//! | `log` | the generated log that every partition serves |
+//! | `server` | connections and request handlers |
 
 mod log;
 mod server;
@@ -63,7 +63,7 @@ pub fn run(args: &DiscardArgs) -> Result<(), BenchError> {
 mod tests {
     use super::*;
 
-    /// A server in a thread of its own, which ends with the process; its address.
+    /// Starts a server on a detached thread and returns its address.
     fn start() -> String {
         let sizes = "200".parse().expect("a size");
         let log = PreparedLog::new(sizes, Filling::Text, 8 << 10, 100 << 10);
@@ -115,7 +115,7 @@ mod tests {
             let verification = report.verification.as_ref().expect("verified");
             assert!(verification.is_sound() && verification.checked == report.records, "{verification:?}");
             assert!(report.records > 3 * 400, "{}", report.records);
-            assert_eq!(report.reconnects, 0, "the connection that is done first leaves the other alone");
+            assert_eq!(report.reconnects, 0, "a finished connection must not restart the other");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Connections, each with a thread of its own and blocking calls: as little as possible between the socket and the answer.
+//! The connections and request handlers of the discard server. It uses one blocking thread per connection to
+//! minimize overhead.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -29,7 +30,7 @@ use crate::error::BenchError;
 use crate::sys::pin_to_core;
 use crate::terminal;
 
-/// What is served, in versions that name topics by their names.
+/// The supported APIs, limited to versions that identify topics by name.
 const SERVED: [(ApiKey, i16, i16); 6] = [
     (ApiKey::Produce, 3, 12),
     (ApiKey::Fetch, 4, 12),
@@ -79,7 +80,7 @@ impl Server {
         Ok(Server { address: bound.to_string(), listener, core, state: Arc::new(state) })
     }
 
-    /// Serves whoever connects, for ever.
+    /// Accepts connections indefinitely.
     pub fn serve(self) -> Result<(), BenchError> {
         for stream in self.listener.incoming() {
             let stream =
@@ -95,7 +96,7 @@ impl Server {
     }
 }
 
-/// Serves a connection until its client hangs up.
+/// Serves a connection until the client closes it.
 fn serve(mut stream: TcpStream, core: Option<usize>, state: &State) -> io::Result<()> {
     stream.set_nodelay(true)?;
     core.map_or(Ok(()), pin_to_core)?;
@@ -109,7 +110,7 @@ fn serve(mut stream: TcpStream, core: Option<usize>, state: &State) -> io::Resul
             Some(_) => return Err(malformed("invalid request size")),
         };
         if end - start < needed {
-            // Small requests follow each other in the buffer; a large one moves to its beginning.
+            // Move a partial request to the front only if it does not fit or the buffer is nearly used up.
             if buffer.len() - start < needed.max(buffer.len() / 4) {
                 buffer.copy_within(start..end, 0);
                 (start, end) = (0, end - start);
@@ -152,7 +153,7 @@ fn malformed(error: impl ToString) -> io::Error {
 }
 
 impl State {
-    /// The answer to a request; nothing if it wants none.
+    /// Returns the encoded response, which is empty with acks=0.
     fn answer(&self, request: &[u8]) -> io::Result<Few<Bytes>> {
         let (header, d) = frame::decode_request_header(request).map_err(malformed)?;
         let (version, id) = (header.request_api_version, header.correlation_id);
@@ -181,7 +182,7 @@ impl State {
         }
     }
 
-    /// Every topic that is asked for is there.
+    /// Reports every requested topic as existing.
     fn metadata<'a>(&self, request: &MetadataRequest<'a>) -> MetadataResponse<'a> {
         let partition = |partition_index| MetadataResponsePartition {
             partition_index,
@@ -263,7 +264,7 @@ impl State {
     }
 }
 
-/// Acknowledges everything.
+/// Acknowledges all partitions. Returns `None` with acks=0.
 fn produce<'a>(request: &ProduceRequest<'a>) -> Option<ProduceResponse<'a>> {
     let responses = request
         .topic_data

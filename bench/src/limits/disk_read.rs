@@ -1,6 +1,7 @@
-//! Sequential direct reads, several in flight: what reading old data can reach at most.
+//! Concurrent sequential direct reads: the throughput limit for reading cold data.
 //!
-//! The file is larger than what any other limit has written, and is written past the page cache, so that the reads go to the device.
+//! The file is at least as large as that of any other limit, and is written with direct I/O, so that reads go
+//! to the device.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,21 +15,20 @@ use super::scratch::Scratch;
 use crate::sys::AlignedBuffer;
 
 pub const READ_BYTES: usize = 1 << 20;
-/// Reads in flight at any time.
 pub const READS_IN_FLIGHT: usize = 4;
-/// Bytes of each read beside something else.
+/// The size of the reads that run concurrently with another measurement.
 pub const READ_BESIDE_BYTES: usize = 256 << 10;
 const FILE_BYTES_MIN: u64 = 256 << 20;
 const FILE_BYTES_PER_SECOND: u64 = 1 << 30;
 
-/// A file to read from, which is gone when the measurement ends.
+/// A temporary file for read measurements.
 pub struct Readable {
     file: File,
     bytes: u64,
 }
 
 impl Readable {
-    /// Writes the file. A file system without direct I/O is measured without, and a remark says so.
+    /// Creates and fills the file. Without direct I/O, falls back to buffered I/O and adds a remark.
     pub fn filled(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<Readable> {
         let scratch = Scratch::create(dir)?;
         let path = scratch.path();
@@ -44,7 +44,7 @@ impl Readable {
         Ok(Readable { file, bytes })
     }
 
-    /// Bytes per second of several large reads in flight.
+    /// Returns bytes per second with several large reads in flight.
     pub fn measure(&self, duration: Duration) -> io::Result<f64> {
         let next = AtomicU64::new(0);
         let start = Instant::now();
@@ -58,7 +58,8 @@ impl Readable {
         Ok(bytes as f64 / start.elapsed().as_secs_f64())
     }
 
-    /// Does `work` while small reads are made, one at a time; also bytes per second of those.
+    /// Runs `work` with one small read in flight. Returns its result and the read throughput in bytes per
+    /// second.
     pub fn beside<R>(&self, work: impl FnOnce() -> io::Result<R>) -> io::Result<(R, f64)> {
         let next = AtomicU64::new(0);
         let is_over = AtomicBool::new(false);
@@ -74,7 +75,7 @@ impl Readable {
         })
     }
 
-    /// One of the readers: takes the next piece of the file, from the beginning again after its end.
+    /// Reads the chunks that the shared counter `next` selects, wrapping around at the end of the file.
     fn read(&self, next: &AtomicU64, read_bytes: usize, goes_on: impl Fn() -> bool) -> io::Result<()> {
         let mut buffer = AlignedBuffer::new(read_bytes);
         while goes_on() || next.load(Ordering::Relaxed) == 0 {
@@ -85,7 +86,7 @@ impl Readable {
     }
 }
 
-/// Writes the file; answers whether that was done with direct I/O.
+/// Fills the file. Returns whether direct I/O was used.
 fn fill(path: &Path, file_bytes: u64) -> io::Result<bool> {
     let mut write = OpenOptions::new();
     write.write(true);
@@ -94,7 +95,7 @@ fn fill(path: &Path, file_bytes: u64) -> io::Result<bool> {
         other => (other?, true),
     };
     let mut buffer = AlignedBuffer::new(READ_BYTES);
-    // Bytes that nothing below can compress or find that they are there already.
+    // Random data defeats compression and deduplication in the storage stack.
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     for position in (0..file_bytes).step_by(READ_BYTES) {
         for word in buffer.as_mut().chunks_exact_mut(8) {

@@ -1,7 +1,7 @@
-//! Direct writes with sync, one at a time, to a file that was filled with zeros before: what a journal's commit costs at least.
+//! Sequential synced direct writes to a zero-filled file: the minimum cost of a journal commit.
 //!
-//! The file is filled first because a write that extends a file, or fills a hole, makes each sync commit the file system's own
-//! journal too: that would measure something that a good journal avoids.
+//! The file is filled first, because a write that extends a file or fills a hole makes each sync commit the
+//! file system's journal too. A well-designed journal avoids that cost.
 
 use std::fs::File;
 use std::io;
@@ -16,21 +16,21 @@ use crate::sys::AlignedBuffer;
 
 const WRITE_BYTES: [usize; 2] = [4 << 10, 1 << 20];
 
-/// One kind of write.
+/// The result for one write size and sync method.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JournalLimit {
     pub write_bytes: usize,
-    /// How it was made durable: `fdatasync` after the write, or `O_DSYNC` on the file.
+    /// The sync method: `fdatasync` after the write, or `O_DSYNC` on the file.
     pub sync: String,
     /// Durable bytes per second, one write at a time.
     pub bytes_per_second: f64,
-    /// Median of write and sync together.
+    /// Median latency of a write and its sync.
     pub p50_ns: u64,
-    /// Its 99th percentile.
     pub p99_ns: u64,
 }
 
-/// Measures each size with each way to sync. A file system without direct I/O is measured without, and a remark says so.
+/// Measures each write size with each sync method. Without direct I/O, falls back to buffered I/O and adds a
+/// remark.
 pub fn measure(
     scratch: &Scratch,
     duration: Duration,
@@ -52,7 +52,7 @@ fn measure_one(file: &File, write_bytes: usize, sync: &str, duration: Duration) 
     let mut position = 0;
     let start = Instant::now();
     while histogram.is_empty() || start.elapsed() < duration {
-        // Different bytes each time, so that nothing below can find that they are there already.
+        // Vary the data to defeat deduplication in the storage stack.
         buffer.as_mut()[..8].copy_from_slice(&histogram.len().to_le_bytes());
         let began = Instant::now();
         file.write_all_at(buffer.as_ref(), position)?;

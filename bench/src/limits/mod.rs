@@ -1,8 +1,8 @@
-//! What this machine could do at best: loopback TCP, durable writes of a journal and of new data, direct reads, CRC-32C, and what TLS
-//! encrypts.
+//! Hardware limits: loopback TCP, durable journal and segment writes, direct reads, CRC-32C and TLS.
 //!
-//! A broker's figure alone says as much about the machine as about the broker. Each limit is the barest program for one thing that
-//! every produce or fetch must do; a run that is measured together with them becomes a ratio that carries over to other machines.
+//! A broker's result depends as much on the machine as on the broker. Each limit is a minimal benchmark of
+//! one step that every produce or fetch performs. The ratio of a result to these limits is comparable across
+//! machines.
 
 mod crc;
 mod disk_read;
@@ -27,7 +27,7 @@ use crate::{sys, terminal, units};
 pub use journal::JournalLimit;
 pub use tls::TlsLimit;
 
-/// Options of `bench limits`, and of the measurement that goes with a run.
+/// Options of `bench limits` and `--with-limits`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LimitsArgs {
     /// Directory for temporary files, on the disk that the broker uses
@@ -39,7 +39,8 @@ pub struct LimitsArgs {
     /// The two CPU cores used for the TCP measurements [default: the first and the last core]
     #[arg(long, value_name = "CORES", value_parser = parse_pair)]
     pub limits_cores: Option<(usize, usize)>,
-    /// Records per second for the baseline: a minimal server that receives, fsyncs and acknowledges each record
+    /// Records per second for the baseline: a minimal server that receives, fsyncs and acknowledges each
+    /// record
     #[arg(long, value_name = "RATE", default_value = "1k", value_parser = parse_rate)]
     pub limits_rate: u32,
 }
@@ -75,54 +76,50 @@ fn usual_rate() -> u32 {
 pub struct Limits {
     /// The cores used.
     pub cores: Vec<usize>,
-    /// One TCP stream over loopback in writes of 1 MiB, a core on each side.
+    /// One loopback TCP stream with 1 MiB writes and one core on each side.
     pub tcp_bytes_per_second: f64,
-    /// Round trip of 100 bytes over loopback TCP, both sides blocking in the kernel: median.
+    /// Median round-trip time of 100 bytes over loopback TCP, with blocking sockets.
     pub ping_pong_p50_ns: u64,
-    /// Its 99th percentile.
     pub ping_pong_p99_ns: u64,
-    /// Direct writes with sync to a file that was filled with zeros before.
+    /// Synced direct writes to a zero-filled file.
     pub journal: Vec<JournalLimit>,
-    /// Direct writes of 1 MiB, durable, into space that was only reserved, four files side by side; 0 in results that do not have it.
+    /// Synced direct writes of 1 MiB to preallocated space, in four files concurrently; 0 in older results.
     #[serde(default)]
     pub segments_bytes_per_second: f64,
-    /// Records of 1 KiB that were due each second in the next six figures; 1,000 in results that do not have it.
+    /// The baseline's rate of 1 KiB records per second, for the next six fields; 1,000 in older results.
     #[serde(default = "usual_rate")]
     pub synced_record_rate: u32,
-    /// From the moment when a record was due until the barest program had received, written, synced and answered it: median.
+    /// Median baseline latency: from a record's intended send time until a minimal server has received,
+    /// written, synced and acknowledged it.
     #[serde(default)]
     pub synced_record_p50_ns: u64,
-    /// Its 99th percentile.
     #[serde(default)]
     pub synced_record_p99_ns: u64,
-    /// Its 99.9th percentile.
     #[serde(default)]
     pub synced_record_p999_ns: u64,
-    /// The same beside sequential direct reads of 256 KiB, one at a time: median.
+    /// Median baseline latency during sequential direct reads of 256 KiB, with one read in flight.
     #[serde(default)]
     pub beside_reads_p50_ns: u64,
-    /// Its 99th percentile.
     #[serde(default)]
     pub beside_reads_p99_ns: u64,
-    /// Its 99.9th percentile.
     #[serde(default)]
     pub beside_reads_p999_ns: u64,
-    /// What these reads reach.
+    /// The throughput of those background reads.
     #[serde(default)]
     pub reads_beside_bytes_per_second: f64,
     /// Sequential direct reads of 1 MiB, several in flight.
     pub disk_read_bytes_per_second: f64,
     /// CRC-32C over 1 MiB in cache, one core.
     pub crc32c_bytes_per_second: f64,
-    /// Records of TLS, 16 KiB each, one core; empty in results that do not have it.
+    /// TLS throughput of one core with 16 KiB records; empty in older results.
     #[serde(default)]
     pub tls: Vec<TlsLimit>,
-    /// What a reader has to know, such as a file system without direct I/O.
+    /// Caveats, such as a file system without direct I/O.
     pub remarks: Vec<String>,
 }
 
 impl Limits {
-    /// Measures all of them; takes about twelve times `--limits-seconds`.
+    /// Measures all limits. Takes about twelve times `--limits-seconds`.
     pub fn measure(args: &LimitsArgs) -> Result<Limits, BenchError> {
         let failed = |what: &str| {
             let what = what.to_owned();
@@ -171,22 +168,22 @@ impl Limits {
         Ok(())
     }
 
-    /// Reads what `bench limits --json` printed.
+    /// Reads the output of `bench limits --json`.
     pub fn read(path: &Path) -> Result<Limits, BenchError> {
         read_json(path, "the output of 'bench limits --json'")
     }
 
-    /// Bytes per second of the fastest way to make large writes durable.
+    /// The highest throughput of all journal write modes.
     pub fn journal_bytes_per_second(&self) -> f64 {
         self.journal.iter().map(|journal| journal.bytes_per_second).fold(0.0, f64::max)
     }
 
-    /// The median of the quickest way to make a small write durable, ns; `None` if it was not measured.
+    /// The lowest median latency of all journal write modes; `None` if they were not measured.
     pub fn journal_p50_ns(&self) -> Option<u64> {
         self.journal.iter().map(|journal| journal.p50_ns).min()
     }
 
-    /// The limit of a connection with this cipher (`TLS13_AES_256_GCM_SHA384`).
+    /// The limit for a cipher suite such as `TLS13_AES_256_GCM_SHA384`.
     pub fn tls_with(&self, suite: &str) -> Option<&TlsLimit> {
         self.tls.iter().find(|limit| suite.contains(&limit.cipher))
     }
@@ -296,7 +293,7 @@ mod tests {
 
     #[test]
     fn every_limit_is_measured_and_shown() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let args = LimitsArgs {
             limits_dir: dir.path().to_owned(),
             limits_seconds: Duration::from_millis(20),
@@ -335,15 +332,15 @@ mod tests {
 
         let path = dir.path().join("limits.json");
         std::fs::write(&path, serde_json::to_vec(&limits).expect("plain values")).expect("writable");
-        let read = Limits::read(&path).expect("what was written");
+        let read = Limits::read(&path).expect("valid JSON");
         assert_eq!(read.render(), text);
         std::fs::write(&path, b"{").expect("writable");
-        assert!(Limits::read(&path).expect_err("cut").to_string().contains("limits.json"));
+        assert!(Limits::read(&path).expect_err("truncated").to_string().contains("limits.json"));
     }
 
     #[test]
     fn limits_that_are_measured_for_no_time_are_refused() {
         assert_eq!(parse_seconds("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(parse_seconds("0").expect_err("no time"), "duration must be at least 1ms, got '0'");
+        assert_eq!(parse_seconds("0").expect_err("too short"), "duration must be at least 1ms, got '0'");
     }
 }

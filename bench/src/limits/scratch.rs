@@ -1,4 +1,4 @@
-//! Files to measure on: nameless, so that nothing is left behind.
+//! Temporary files for disk measurements.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub(super) const FILE_BYTES: u64 = 128 << 20;
 const FILL_BYTES: usize = 1 << 20;
 
-/// A file without a name, which is gone when the measurement ends, however it ends.
+/// An unlinked file, which disappears even if the process is killed.
 pub(super) struct Scratch(File);
 
 impl Scratch {
@@ -22,7 +22,7 @@ impl Scratch {
         Ok(Scratch(file))
     }
 
-    /// Where it can be opened once more.
+    /// A path through which the file can be reopened.
     pub(super) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
@@ -38,7 +38,8 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// Opens it for direct writes.
+    /// Opens the file for direct writes, or for buffered ones with a remark if the file system lacks direct
+    /// I/O.
     pub(super) fn open(&self, flags: i32, remarks: &mut Vec<String>) -> io::Result<File> {
         match OpenOptions::new().write(true).custom_flags(libc::O_DIRECT | flags).open(self.path()) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {

@@ -1,7 +1,7 @@
-//! Durable writes into space that is only reserved, several side by side: what new data costs, as that of a broker's segments.
+//! Concurrent durable writes to preallocated space: the cost of appending to segments.
 //!
-//! Of such space a file system keeps that nothing was written to it yet, and with each sync it has to note that something is there now. A journal, which
-//! overwrites what was filled before, does not have that.
+//! The file system marks preallocated extents as unwritten, so each sync also has to update its metadata. A
+//! journal that overwrites existing data avoids this cost.
 
 use std::fs::File;
 use std::io;
@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use super::scratch::Scratch;
 use crate::sys::{self, AlignedBuffer};
 
-/// Files that are written at the same time, each by one write after the other.
+/// The number of files that are written concurrently, each with one write in flight.
 pub const WRITERS: usize = 4;
 pub const WRITE_BYTES: usize = 1 << 20;
 const RESERVED_AT_ONCE_BYTES: u64 = 64 << 20;
-/// A file that is full is not overwritten, so the measurement may end before its time.
+/// A full file is not overwritten, so the measurement may end early.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Bytes per second with the faster of the two ways to sync.
+/// Returns bytes per second with the faster of `fdatasync` and `O_DSYNC`.
 pub fn measure(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io::Result<f64> {
     let mut fastest: f64 = 0.0;
     for flags in [0, libc::O_DSYNC] {
@@ -41,7 +41,7 @@ pub fn measure(dir: &Path, duration: Duration, remarks: &mut Vec<String>) -> io:
     Ok(fastest)
 }
 
-/// How much has been written when the time is over, or the file full.
+/// Writes until the time is up or the file is full. Returns the bytes written.
 fn write(file: &File, syncs: bool, goes_on: impl Fn() -> bool) -> io::Result<u64> {
     let mut buffer = AlignedBuffer::new(WRITE_BYTES);
     let mut position = 0;

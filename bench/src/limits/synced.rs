@@ -1,7 +1,8 @@
-//! The barest broker: receives records of 1 KiB that come at a steady rate, writes what has come into a file that was filled before, with sync, and answers.
+//! The latency baseline: a minimal server that receives 1 KiB records at a steady rate, syncs them to a
+//! zero-filled file, and acknowledges them.
 //!
-//! No protocol, no executor, a blocking thread on each end: a broker that acknowledges what is durable cannot be quicker on this machine in this minute.
-//! As in a broker what comes during a write is written together with the next one.
+//! It uses blocking threads without a protocol or an executor, so it is a lower bound for a durable broker on
+//! this machine. As in a broker, records that arrive during a write are grouped into the next one.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -17,15 +18,15 @@ use super::tcp::pair;
 use crate::stats::new_histogram;
 use crate::sys::{AlignedBuffer, pin_to_core};
 
-/// Size of each record.
 pub const RECORD_BYTES: usize = 1024;
 const ANSWER_BYTES: usize = 16;
-/// Most records that one write takes.
+/// Maximum records per write.
 const RECORDS_MAX: usize = 64;
-/// What is written is a multiple of this.
+/// Writes are padded to a multiple of this size.
 const BLOCK_BYTES: usize = 4096;
 
-/// Latencies from the moment when a record was to be sent, `rate` each second, until its answer has come. `file` is written through.
+/// Sends `rate` records per second, and returns the latencies from their intended send times to their
+/// acknowledgments. `file` must be opened with `O_DSYNC`.
 pub fn measure(
     file: &File,
     cores: (usize, usize),

@@ -1,4 +1,4 @@
-//! Loopback TCP between two pinned threads with blocking sockets: no executor, nothing to blame but the kernel.
+//! Loopback TCP between two pinned threads. Blocking sockets without an executor measure only the kernel.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -23,7 +23,8 @@ pub(super) fn pair() -> io::Result<(TcpStream, TcpStream)> {
     Ok((client, server))
 }
 
-/// Bytes per second of one stream in writes of 1 MiB, sender and receiver on a core each.
+/// Returns bytes per second of one stream with 1 MiB writes, with the sender and the receiver on one core
+/// each.
 pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = pair()?;
     let sending = thread::spawn(move || -> io::Result<()> {
@@ -51,7 +52,7 @@ pub fn stream(cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     receiving.join().expect("the receiver does not panic")
 }
 
-/// Latencies of round trips of 100 bytes, both sides asleep in the kernel while they wait.
+/// Returns the round-trip latencies of 100-byte messages, with both sides blocking in the kernel.
 pub fn ping_pong(cores: (usize, usize), duration: Duration) -> io::Result<Histogram<u64>> {
     let (mut client, mut server) = pair()?;
     let answering = thread::spawn(move || -> io::Result<()> {

@@ -1,6 +1,6 @@
-//! Records of TLS: what one core encrypts and decrypts in cache, and how much of that is left when it sends or receives them, too.
+//! TLS throughput of one core: encryption and decryption in cache, and combined with TCP.
 //!
-//! AES-GCM over 16 KiB by aws-lc, which the broker uses.
+//! Measures AES-GCM on 16 KiB records with aws-lc, which the broker uses.
 
 use std::io::{self, Read, Write};
 use std::thread;
@@ -12,28 +12,29 @@ use serde::{Deserialize, Serialize};
 use super::tcp;
 use crate::sys::{pin_to_core, thread_time};
 
-/// What one record holds at most.
+/// The maximum plaintext size of a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 const TAG_BYTES: usize = 16;
 const SEALED_BYTES: usize = RECORD_BYTES + TAG_BYTES;
-/// Records between two looks at the clock; they are sent together.
+/// Records per socket write and per clock reading.
 const RECORDS_AT_ONCE: usize = 16;
-/// What is authenticated beside the content: the record's type, version and length.
+/// The additional authenticated data: the record's type, version and length.
 const HEADER: [u8; 5] = [0x17, 3, 3, 0x40, 0x11];
 
-/// What one core encrypts and decrypts, in bytes of content for each second of its time: nothing is waited for, so other programs do not count.
+/// TLS throughput in plaintext bytes per second of thread CPU time, so that waits and other processes do not
+/// affect it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct TlsLimit {
-    /// As the names of TLS have it: `AES_128_GCM`.
+    /// The cipher as it appears in suite names, such as `AES_128_GCM`.
     pub cipher: String,
-    /// Encrypted in cache.
+    /// Encryption of data in the CPU cache.
     pub encrypt_bytes_per_second: f64,
-    /// Decrypted there.
+    /// Decryption of data in the CPU cache.
     pub decrypt_bytes_per_second: f64,
-    /// Encrypted and sent over loopback TCP; 0 in results that do not have it.
+    /// Encryption and sending over loopback TCP; 0 in older results.
     #[serde(default)]
     pub encrypt_and_send_bytes_per_second: f64,
-    /// Received there and decrypted; 0 in results that do not have it.
+    /// Receiving over loopback TCP and decryption; 0 in older results.
     #[serde(default)]
     pub receive_and_decrypt_bytes_per_second: f64,
 }
@@ -65,7 +66,7 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Measures each cipher, the connection between these cores.
+/// Measures each cipher. The TCP measurements run between `cores`.
 pub fn measure(cores: (usize, usize), duration: Duration) -> io::Result<Vec<TlsLimit>> {
     let ciphers = [("AES_128_GCM", &AES_128_GCM), ("AES_256_GCM", &AES_256_GCM)];
     ciphers.into_iter().map(|(name, algorithm)| measure_one(name, algorithm, cores, duration / 6)).collect()
@@ -88,7 +89,7 @@ fn measure_one(
     })
 }
 
-/// Does something to each record in turn.
+/// Calls `work` with the index and bytes of each record.
 fn each(records: &mut [u8], work: impl Fn(u64, &mut [u8]) -> Option<()>) -> Option<()> {
     records.chunks_exact_mut(SEALED_BYTES).enumerate().try_for_each(|(at, record)| work(at as u64, record))
 }
@@ -101,7 +102,7 @@ fn rate(rounds: usize, time: Duration) -> f64 {
     (rounds * RECORDS_AT_ONCE * RECORD_BYTES) as f64 / time.as_secs_f64()
 }
 
-/// Bytes per second encrypted, and decrypted.
+/// Returns the encryption and decryption throughput in bytes per second.
 fn in_cache(key: &Key, duration: Duration) -> Option<(f64, f64)> {
     let mut records = new_records();
     let (mut sealing, mut opening) = (Duration::ZERO, Duration::ZERO);
@@ -122,14 +123,14 @@ fn wrong() -> io::Error {
     io::Error::other("cannot encrypt or decrypt a TLS record")
 }
 
-/// Bytes per second that the first core encrypts and sends to the other one, which does nothing with them.
+/// Returns the bytes per second that the first core encrypts and sends. The second core discards them.
 fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
             pin_to_core(cores.1)?;
             let mut records = new_records();
-            // Until the sender hangs up.
+            // Runs until the sender closes the connection.
             while receiver.read(&mut records)? > 0 {}
             Ok(())
         });
@@ -148,7 +149,7 @@ fn sending(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f
     })
 }
 
-/// Bytes per second that the first core receives from the other one and decrypts.
+/// Returns the bytes per second that the first core receives from the second and decrypts.
 fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result<f64> {
     let (mut sender, mut receiver) = tcp::pair()?;
     let mut sealed = new_records();
@@ -156,7 +157,7 @@ fn receiving(key: &Key, cores: (usize, usize), duration: Duration) -> io::Result
     thread::scope(|scope| {
         scope.spawn(move || -> io::Result<()> {
             pin_to_core(cores.1)?;
-            // Until the receiver hangs up.
+            // Runs until the receiver closes the connection.
             loop {
                 sender.write_all(&sealed)?;
             }

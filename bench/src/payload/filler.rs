@@ -1,4 +1,4 @@
-//! What values are filled with. How well it compresses decides what a run with compression says.
+//! The contents of record values. Their compressibility determines the results of a run with compression.
 
 use super::random::Random;
 
@@ -14,7 +14,7 @@ pub enum Filling {
 }
 
 impl Filling {
-    /// The name, as the command line takes it.
+    /// The value of `--payload`.
     pub fn name(self) -> &'static str {
         match self {
             Filling::Text => "text",
@@ -30,18 +30,18 @@ const SYLLABLES: [&str; 32] = [
     "qui", "re", "sta", "ti", "u", "ver", "wen", "xa", "yo", "zu", "ment", "sion", "er", "al", "ing", "pre",
 ];
 
-/// A source of filler that never ends.
+/// An endless stream of filler bytes.
 pub struct Filler {
     filling: Filling,
     random: Random,
     words: Vec<String>,
-    /// What has been made and not been taken.
+    /// The current text event, of which the first `consumed` bytes have been used.
     ready: Vec<u8>,
     taken: usize,
 }
 
 impl Filler {
-    /// The filler of a kind; always the same.
+    /// The output is deterministic.
     pub fn new(filling: Filling) -> Filler {
         let mut random = Random::new(0x0b5e_55ed);
         let mut word = || {
@@ -76,7 +76,7 @@ impl Filler {
         }
     }
 
-    /// A word; the n-th is n times as rare as the first, as in natural texts (Zipf's law).
+    /// Picks a word by Zipf's law: as in natural text, the n-th word is n times as rare as the first.
     fn word(&mut self) -> &str {
         let rank = (WORDS as f64).powf(self.random.unit()) as usize;
         &self.words[rank.min(WORDS) - 1]
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use protocol::compression::{Compression, compress};
 
-    /// What is left of a batch of 64 KiB.
+    /// The compressed size of 64 KiB of filler, divided by its original size.
     fn left(filling: Filling, codec: Compression) -> f64 {
         let mut plain = Vec::new();
         Filler::new(filling).fill(64 << 10, &mut plain);

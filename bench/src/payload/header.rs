@@ -1,39 +1,40 @@
-//! What the value of each record begins with, so that a reader can measure and check it without knowing anything else.
+//! The header of each record value, which lets a consumer measure latency and verify the record without
+//! further information.
 //!
 //! ```text
 //! offset size field
-//!  0      8   intended send time, nanoseconds since 1970
+//!  0      8   intended send time, nanoseconds since the Unix epoch
 //!  8      2   magic
-//! 10      6   number of the record among those of its source in its partition, from 0; its highest bit is set in transactions that are aborted
-//!             on purpose, whose records are counted by themselves
+//! 10      6   sequence number per source and partition, from 0; the highest bit is set in
+//!             deliberately aborted transactions, whose records are numbered separately
 //! 16      4   source: the producer of one run
 //! 20      4   CRC-32C of the value's other bytes from 24 on, then of the key, then of bytes 0 to 19
 //! 24          filler
 //! ```
-//! All big-endian. The checksum ends with what differs from record to record, so that a producer whose filler stays the same computes no more
-//! than the end of it.
+//! All fields are big-endian. The checksum covers the per-record fields last, so that a producer with
+//! constant filler can precompute most of it.
 
 use crc32c::{crc32c, crc32c_append};
 
-/// Bytes before the filler; no value is shorter.
+/// The size of the header, and thus the minimum value size.
 pub const VALUE_HEADER_BYTES: usize = 24;
 const MAGIC: [u8; 2] = [0xbe, 0x9c];
 const CRC_AT: usize = 20;
-/// Stands for [`Stamp::is_aborted`] in the number.
+/// The bit of the sequence number that encodes [`Stamp::is_aborted`].
 const ABORTED: u64 = 1 << 47;
-/// Numbers start again at 0 behind this one.
+/// Sequence numbers wrap to 0 after this value.
 const LARGEST_NUMBER: u64 = ABORTED - 1;
 
-/// What a record says of itself.
+/// The metadata that a producer embeds in each record value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// When it was meant to be sent, nanoseconds since 1970.
+    /// The intended send time, in nanoseconds since the Unix epoch.
     pub intended_unix_ns: u64,
-    /// Which producer of which run wrote it.
+    /// A random id of the producer, which differs in every run.
     pub source: u32,
-    /// Its number among those of the source in the partition that have the same outcome.
+    /// The sequence number per source, partition and transaction outcome.
     pub number: u64,
-    /// It was written in a transaction that is aborted on purpose.
+    /// Whether the record belongs to a deliberately aborted transaction.
     pub is_aborted: bool,
 }
 
@@ -42,11 +43,11 @@ pub fn filler_checksum(filler: &[u8]) -> u32 {
     crc32c(filler)
 }
 
-/// Writes the header of a value. `filler` is the checksum of what follows it.
+/// Writes the header of a value. `filler_crc` is the checksum of the rest of the value.
 #[inline]
 pub fn seal(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler: u32, key: &[u8]) {
     out[..8].copy_from_slice(&stamp.intended_unix_ns.to_be_bytes());
-    // Six bytes hold the number, and the magic stands in the two above them.
+    // The sequence number takes the low six bytes, and the magic overwrites the high two.
     let outcome = if stamp.is_aborted { ABORTED } else { 0 };
     out[8..16].copy_from_slice(&(stamp.number & LARGEST_NUMBER | outcome).to_be_bytes());
     out[8..10].copy_from_slice(&MAGIC);
@@ -56,18 +57,17 @@ pub fn seal(out: &mut [u8; VALUE_HEADER_BYTES], stamp: Stamp, filler: u32, key: 
     out[CRC_AT..].copy_from_slice(&checksum.to_be_bytes());
 }
 
-/// What a value turns out to be.
+/// The result of verifying a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contents {
-    /// As it was written.
     Sound(Stamp),
-    /// Written by this program, and changed since.
+    /// The value has the magic, but its checksum does not match.
     Damaged,
-    /// Written by somebody else.
+    /// The value was written by another program.
     Foreign,
 }
 
-/// Reads a value's stamp without checking anything but that it has one.
+/// Reads a value's stamp without verifying the checksum.
 #[inline]
 pub fn stamp(value: &[u8]) -> Option<Stamp> {
     let header = value.first_chunk::<VALUE_HEADER_BYTES>().filter(|header| header[8..10] == MAGIC)?;
@@ -80,7 +80,7 @@ pub fn stamp(value: &[u8]) -> Option<Stamp> {
     })
 }
 
-/// Reads a value and compares it with its checksum.
+/// Reads a value's stamp and verifies the checksum.
 #[inline]
 pub fn check(value: &[u8], key: &[u8]) -> Contents {
     let Some(stamp) = stamp(value) else {
@@ -132,7 +132,7 @@ mod tests {
             assert!(matches!(contents, Contents::Damaged | Contents::Foreign), "bit {bit}: {contents:?}");
         }
         assert_eq!(check(&value, b"kez"), Contents::Damaged, "another key");
-        assert_eq!(check(&value[..value.len() - 1], b"key"), Contents::Damaged, "cut");
+        assert_eq!(check(&value[..value.len() - 1], b"key"), Contents::Damaged, "truncated");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Keys of the load, and the partition that Kafka's default partitioner gives each of them.
+//! Generated record keys, and their partitions under Kafka's default partitioner.
 
 use protocol::partitioner::partition_for_key;
 
-/// Bytes of each key: the key's number, ten decimal digits.
+/// A key is its number as ten decimal digits.
 pub const KEY_BYTES: usize = 10;
 
 /// Writes key number `key` into `out` of [`KEY_BYTES`] bytes.

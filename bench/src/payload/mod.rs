@@ -1,12 +1,12 @@
-//! The bytes of the load: record batches at the price of a checksum.
+//! Generates record batches, at little more than the cost of their checksums.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `header` | what each value begins with: intended time, number, source, checksum |
-//! | `template` | batches of equal records: encoded once, patched for every send |
-//! | `varied` | batches of records whose sizes are drawn |
-//! | `sizes`, `filler`, `key` | how large values are, what fills them, which keys they have |
-//! | `random` | repeatable randomness for all of them |
+//! | `header` | the header of each value: intended send time, sequence number, source, checksum |
+//! | `template` | batches of fixed-size records, encoded once and patched for every send |
+//! | `variable_size` | batches of records with random sizes |
+//! | `sizes`, `filler`, `key` | value sizes, value contents and keys |
+//! | `random` | deterministic random numbers |
 
 mod filler;
 mod header;
@@ -28,33 +28,30 @@ pub use sizes::Sizes;
 /// Bytes before the records of a batch (record batch format, magic 2).
 pub const BATCH_HEADER_BYTES: usize = protocol::records::BATCH_HEADER_BYTES;
 
-/// What records are made of; the same for the whole run.
+/// The shape of a run's records and batches.
 #[derive(Debug, Clone)]
 pub struct PayloadPlan {
-    /// How large values are.
+    /// The distribution of value sizes.
     pub sizes: Sizes,
-    /// What fills them.
     pub filling: Filling,
     /// Whether records have keys.
     pub keyed: bool,
-    /// Largest batch before compression; a larger record travels alone.
+    /// Maximum batch size before compression. A larger record gets a batch of its own.
     pub batch_bytes: usize,
 }
 
-/// Bytes of some records in a row.
+/// The size of a batch of consecutive records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// The batch that they make, uncompressed.
+    /// The uncompressed size, including all headers.
     pub batch_bytes: usize,
-    /// Their keys and values.
+    /// The size of the keys and values.
     pub payload_bytes: u64,
 }
 
-/// Makes batches. A record's place, `at`, is all that its size and its filler depend on.
+/// Generates batches. Random record sizes and contents depend only on the record's `index`.
 pub enum Payload {
-    /// Of equal records.
     Equal(Template),
-    /// Of records of drawn sizes.
     Varied(Varied),
 }
 
@@ -68,7 +65,7 @@ impl Payload {
         }
     }
 
-    /// How many records from `at` on fit into a batch; at least one.
+    /// The number of records starting at `index` that fit into a batch; at least one.
     #[inline]
     pub fn room(&self, at: u64) -> u32 {
         match self {
@@ -77,7 +74,7 @@ impl Payload {
         }
     }
 
-    /// No batch has more bytes.
+    /// An upper bound on the uncompressed size of a batch.
     pub fn largest_batch(&self) -> usize {
         match self {
             Payload::Equal(template) => template.batch_len(template.max_records()),
@@ -85,7 +82,7 @@ impl Payload {
         }
     }
 
-    /// Bytes of `count` records from `at` on.
+    /// The size of a batch of `count` records starting at `index`.
     pub fn extent(&self, at: u64, count: u32) -> Extent {
         match self {
             Payload::Equal(template) => {
@@ -95,8 +92,9 @@ impl Payload {
         }
     }
 
-    /// Puts the records of a batch into `out`, which has the length of the whole batch; the header is left for [`finish`].
-    /// `stamp_and_key` gives each record's stamp and key, in order. With `patch`, `out` already holds as many records in the same place.
+    /// Writes the records of a batch into `out`, which has the length of the whole batch. The header is left
+    /// for [`finish`]. `stamp_and_key` returns each record's stamp and key, in order. With `patch`, `out`
+    /// already holds a batch of `count` records.
     pub fn write_records(
         &self,
         out: &mut [u8],
@@ -112,12 +110,12 @@ impl Payload {
     }
 }
 
-/// What differs from batch to batch besides the records.
+/// The variable fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFields {
-    /// Offset of the first record; 0 from producers, the leader assigns it.
+    /// Offset of the first record. Producers send 0, and the leader assigns it.
     pub base_offset: i64,
-    /// Timestamp of all its records, milliseconds since 1970.
+    /// Timestamp of all records, in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
     /// Compression codec and other attribute bits.
     pub attributes: i16,
@@ -129,7 +127,7 @@ pub struct BatchFields {
     pub base_sequence: i32,
 }
 
-/// Where the bytes that the CRC covers begin.
+/// The position of the first byte that the CRC covers.
 const CRC_FROM: usize = protocol::records::CRC_START;
 
 /// Writes the header of the batch whose `count` records fill the rest of `batch`, checksum included.
@@ -167,21 +165,22 @@ fn put_varint(out: &mut [u8], value: i64) -> usize {
     len + 1
 }
 
-/// Bytes of a zig-zag varint.
+/// The encoded length of a zig-zag varint.
 #[inline]
 fn varint_len(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// Bytes of a record's body (what its length field counts).
+/// The value of a record's length field.
 #[inline]
 fn body_len(offset_delta: u32, key_bytes: usize, value_bytes: usize) -> usize {
     // attributes, timestamp delta, length of the key (one byte: -1 or 10), header count
     4 + varint_len(i64::from(offset_delta)) + key_bytes + varint_len(value_bytes as i64) + value_bytes
 }
 
-/// Writes a record up to its value, the key's bytes left open; returns where the value begins.
+/// Writes the fields that precede a record's value, leaving space for the key. Returns the position of the
+/// value.
 #[inline]
 fn put_record_head(out: &mut [u8], offset_delta: u32, key_bytes: usize, value_bytes: usize) -> usize {
     let mut end = put_varint(out, body_len(offset_delta, key_bytes, value_bytes) as i64);
@@ -241,7 +240,7 @@ mod tests {
                     view.check_crc().expect("the right CRC");
                     let mut bytes = 0;
                     for (n, record) in RecordIter::new(&view, view.payload()).enumerate() {
-                        let record = record.expect("a sound record");
+                        let record = record.expect("a valid record");
                         let (key, value) = (record.key.unwrap_or_default(), record.value.expect("a value"));
                         let stamp = Stamp {
                             intended_unix_ns: 7,

@@ -1,6 +1,6 @@
-//! Repeatable randomness: the same numbers in every run, so that runs can be compared.
+//! Deterministic random numbers, so that runs are comparable.
 
-/// Scrambles `value` so that neighbours have nothing in common (splitmix64's finalizer).
+/// Hashes `value` with splitmix64's finalizer, so that adjacent inputs give unrelated outputs.
 #[inline]
 pub fn scramble(value: u64) -> u64 {
     let mut z = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -9,17 +9,15 @@ pub fn scramble(value: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A sequence of scrambled numbers.
+/// A pseudorandom generator that hashes a counter.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence that belongs to `seed`.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
 
-    /// The next number.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(1);
         scramble(self.0)

@@ -1,4 +1,4 @@
-//! How large values are: all the same, or drawn from a distribution.
+//! Value sizes: fixed, or sampled from a distribution.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,9 +7,8 @@ use super::header::VALUE_HEADER_BYTES;
 use super::random::scramble;
 use crate::units::{UnitError, parse_size};
 
-/// Values in a table of drawn sizes.
+/// The number of quantiles in a `SizeTable`.
 const DRAWN: usize = 4096;
-/// No value may be larger.
 const LARGEST_BYTES: usize = 512 << 20;
 const ALLOWED: &str = "1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (median, sigma) or mix:100=9,10KiB=1 (weighted), \
                        with sizes from 24 bytes to 512MiB";
@@ -17,13 +16,12 @@ const ALLOWED: &str = "1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (me
 /// A distribution of sizes in bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Sizes {
-    /// All the same.
     Fixed(usize),
-    /// Evenly between two sizes, both included.
+    /// Uniform between two inclusive bounds.
     Uniform(usize, usize),
-    /// The logarithm is normal, with this median and standard deviation: many small values, few large ones. Cut off at 3 sigma.
+    /// Log-normal with this median and sigma: many small values and few large ones. Clamped at 3 sigma.
     Lognormal(usize, f64),
-    /// Some sizes, each with its weight.
+    /// Pairs of size and weight.
     Mix(Vec<(usize, f64)>),
 }
 
@@ -106,7 +104,7 @@ impl Sizes {
         }
     }
 
-    /// The largest size that can come out.
+    /// The largest possible size.
     pub fn largest(&self) -> usize {
         match self {
             Sizes::Mix(parts) => parts.iter().map(|(size, _)| *size).max().unwrap_or_default(),
@@ -114,26 +112,25 @@ impl Sizes {
         }
     }
 
-    /// The sizes of a run's values.
+    /// Precomputes evenly spaced quantiles of the distribution.
     pub fn draw(&self) -> DrawnSizes {
         DrawnSizes((0..DRAWN).map(|n| self.at((n as f64 + 0.5) / DRAWN as f64) as u32).collect())
     }
 }
 
-/// Sizes that depend on nothing but a record's number: a record that is sent again has the size that it had.
+/// Maps a record's index to its size deterministically, so that a retried record keeps its size.
 #[derive(Debug)]
 pub struct DrawnSizes(Vec<u32>);
 
 impl DrawnSizes {
-    /// The size of value `number`.
     #[inline]
     pub fn of(&self, number: u64) -> usize {
         self.0[scramble(number) as usize % DRAWN] as usize
     }
 }
 
-/// How many standard deviations from the mean the normal distribution's `quantile` is: bisection over the distribution itself, as a
-/// power series (Marsaglia, "Evaluating the Normal Distribution").
+/// The inverse of the standard normal CDF, by bisection. The CDF is evaluated as a power series (Marsaglia,
+/// "Evaluating the Normal Distribution").
 fn normal_quantile(quantile: f64) -> f64 {
     let distribution = |x: f64| {
         let (mut sum, mut term, mut n) = (x, x, 3.0);

@@ -1,20 +1,20 @@
-//! Batches of equal records: encoded once, patched for every send.
+//! Batches of fixed-size records, encoded once and patched for every send.
 //!
-//! All records have the same size, so that the bytes of a batch of `n` records are a prefix of the bytes of the largest batch. Only the
-//! batch's header, each value's header and key, and the CRC change. A buffer that already holds a batch of the same length is patched where
-//! it lies, without copying the payload again. The filler is different in each record of a batch, and the same in every batch.
+//! Because all records have the same size, a batch of `n` records is a prefix of the largest batch. Only the
+//! batch header with its CRC, the value headers and the keys change. A buffer that already holds a batch of
+//! the same length is patched in place, without copying the payload again. The filler differs between the
+//! records of a batch, but is the same in every batch.
 
 use super::filler::{Filler, Filling};
 use super::header::{Stamp, VALUE_HEADER_BYTES, filler_checksum, seal};
 use super::key::{KEY_BYTES, write_key};
 use super::{BATCH_HEADER_BYTES, body_len, put_record_head, varint_len};
 
-/// One record in the template, with places from the start of the batch.
+/// One record in the template. Positions are relative to the start of the batch.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     value_at: u32,
     end: u32,
-    /// Checksum of its filler.
     filler: u32,
 }
 
@@ -25,12 +25,12 @@ pub struct Template {
     records: Vec<Place>,
     keyed: bool,
     value_bytes: usize,
-    /// From the end of the key to the value: the value's length.
+    /// The size of the value length field, which separates the key from the value.
     key_gap: usize,
 }
 
 impl Template {
-    /// Records with values of `value_bytes`, as many as fit in a batch of `batch_bytes`, at least one.
+    /// Encodes as many records with values of `value_bytes` as fit into `batch_bytes`, but at least one.
     ///
     /// # Panics
     /// If a value cannot hold its header.

@@ -1,4 +1,4 @@
-//! Batches of records whose sizes are drawn: written afresh for every send, the filler taken from a pool.
+//! Batches of records with random sizes. They are encoded for every send, with filler from a pool.
 
 use super::filler::Filler;
 use super::header::{Stamp, VALUE_HEADER_BYTES, filler_checksum, seal};
@@ -7,10 +7,9 @@ use super::random::scramble;
 use super::sizes::DrawnSizes;
 use super::{BATCH_HEADER_BYTES, Extent, PayloadPlan, body_len, put_record_head, varint_len};
 
-/// Filler beyond the largest value, so that values begin at different places of it.
+/// The pool exceeds the largest value by this much, so that values can start at different positions.
 const POOL_BYTES: usize = 4 << 20;
 
-/// Makes batches of records of drawn sizes.
 #[derive(Debug)]
 pub struct Varied {
     sizes: DrawnSizes,
@@ -38,7 +37,7 @@ impl Varied {
         if self.keyed { KEY_BYTES } else { 0 }
     }
 
-    /// Bytes of record `at` with its length field.
+    /// The size of record `index`, including its length field.
     #[inline]
     fn record_len(&self, at: u64, offset_delta: u32) -> usize {
         let body = body_len(offset_delta, self.key_bytes(), self.sizes.of(at));

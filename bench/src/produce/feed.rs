@@ -1,8 +1,8 @@
-//! What one partition has to send next: a pure core without clock or socket.
+//! The batching and retry state of one partition: a pure core without clock or socket.
 //!
-//! A [`Feed`] hands out batches in the order of the schedule. A batch that must be sent again comes back with the same records,
-//! stamps and sequence numbers, before anything newer and only when nothing of this partition is in flight any more, so that the
-//! partition's order holds through every retry.
+//! An [`Accumulator`] yields batches in schedule order. A retry has the same records, stamps and sequence
+//! numbers. It precedes newer batches and waits until the partition has nothing in flight, which preserves
+//! the partition's order.
 
 use std::collections::VecDeque;
 
@@ -13,53 +13,53 @@ use crate::schedule::{Schedule, Share};
 /// One batch of consecutive records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
-    /// Number of its first record within the partition, from 0.
+    /// The index of the first record within the partition, from 0.
     pub first: u64,
-    /// How many records.
     pub count: u32,
     /// Sequence number of the first record, for idempotent producers.
     pub sequence: i32,
-    /// In a closed loop, the moment of its first sending; in a transaction, that of its beginning. In an open loop the schedule knows.
+    /// The time of the first send in a closed loop, or the start of the transaction. `None` in an open loop,
+    /// where the schedule applies.
     pub closed_loop_ns: Option<u64>,
 }
 
 /// Whether a partition has something to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Send this now.
+    /// A batch to send now.
     Ready(Batch),
-    /// Nothing before this moment.
+    /// No batch is ready before this time.
     At(u64),
-    /// Nothing until an answer arrives.
+    /// Waiting for a response or a grant.
     Blocked,
-    /// Nothing ever again.
+    /// The partition has no more new records.
     Finished,
 }
 
-/// How a run paces itself; the same for all its partitions.
+/// Determines when records are due. All partitions of a producer share it.
 #[derive(Debug, Clone, Copy)]
 pub enum Pace {
-    /// By the schedule. A batch waits up to `linger_ns` for more records.
+    /// Open loop: records follow the schedule, and a batch waits up to `linger_ns` for more records.
     Open {
         /// The schedule of this worker.
         schedule: Schedule,
         /// How long the oldest record of a batch waits for others.
         linger_ns: u64,
     },
-    /// Full batches whenever one may be in flight, until `end_ns`.
+    /// Closed loop: full batches whenever the in-flight limit allows, until `end_ns`.
     Closed {
-        /// When the run ends.
+        /// The end of the run.
         end_ns: u64,
     },
-    /// Full batches of what [`Feed::grant`] has let go: the records of a transaction.
+    /// Full batches of the records of a transaction, which [`Accumulator::grant`] releases.
     Granted {
-        /// When the transaction was meant to begin.
+        /// The intended start time of the transaction.
         begun_ns: u64,
     },
 }
 
 impl Pace {
-    /// The same, but the run ends at `end_ns`.
+    /// Moves the end of the run to `end_ns`.
     pub fn until(self, end_ns: u64) -> Pace {
         match self {
             Pace::Open { schedule, linger_ns } => Pace::Open { schedule: schedule.until(end_ns), linger_ns },
@@ -80,34 +80,33 @@ impl Pace {
     }
 }
 
-/// One partition's supply of batches.
+/// Groups the due records of one partition into batches, and tracks them until they complete.
 #[derive(Debug)]
 pub struct Feed {
-    /// Which records of the schedule are this partition's.
+    /// This partition's part of the schedule.
     pub share: Share,
     taken: u64,
-    /// So many may be taken, if they have to be granted.
+    /// The upper bound of `taken` with `Pace::Granted`.
     granted: u64,
-    /// How many records fit into the next batch, once it has been asked.
+    /// The cached number of records that fit into the next batch.
     room: Option<u32>,
-    /// Records written for good.
+    /// Acknowledged records.
     written: u64,
     /// Records that failed permanently.
     given_up: u64,
     in_flight: u32,
     sequence: i32,
     retry: VecDeque<Batch>,
-    /// Batches that were taken and not written: in flight, waiting to be sent again, or given up.
+    /// Unacknowledged batches: in flight, awaiting a retry, or permanently failed.
     unwritten: Vec<Batch>,
     not_before_ns: u64,
-    /// How often in a row a batch of this partition had to be sent again.
     failures_in_a_row: u32,
-    /// Nothing leaves until what is in flight is answered: the partition changes its connection.
+    /// Set when the partition moves to another connection. Nothing is sent until the batches in flight
+    /// complete.
     moving: bool,
 }
 
 impl Feed {
-    /// A feed that has sent nothing yet.
     pub fn new(share: Share) -> Feed {
         Feed {
             share,
@@ -126,10 +125,11 @@ impl Feed {
         }
     }
 
-    /// What can be sent at `now_ns`; `room` tells how many records from one on fit into a batch. A `Ready` batch counts as in flight from here on.
+    /// Returns the next batch if one is ready at `now_ns`, and counts it as in flight. `batch_capacity`
+    /// returns how many records fit into a batch that starts at a given index.
     ///
-    /// `eager` takes what is due without waiting for the linger: when one partition's batch leaves, those of other partitions on
-    /// the same connection travel along (as Kafka's `RecordAccumulator.drain` does it), or each would need a request of its own.
+    /// `eager` skips the linger, so that due records join a request that another partition has triggered, as
+    /// in Kafka's `RecordAccumulator.drain`. Otherwise each partition would need its own request.
     pub fn next(&mut self, pace: &Pace, now_ns: u64, room: impl Fn(u64) -> u32, eager: bool) -> Next {
         if self.moving {
             if self.in_flight > 0 {
@@ -180,7 +180,8 @@ impl Feed {
         }
     }
 
-    /// Nothing can be sent before, not even along with others: for a feed that has said [`Next::At`].
+    /// The earliest time at which even an eager call yields a batch. Valid after a result of
+    /// [`NextBatch::At`].
     pub fn empty_until(&self, pace: &Pace) -> u64 {
         match pace {
             _ if !self.retry.is_empty() => self.not_before_ns,
@@ -189,14 +190,14 @@ impl Feed {
         }
     }
 
-    /// Lets so many more records go.
+    /// Releases `records` more records for sending.
     pub fn grant(&mut self, records: u64) {
         self.granted += records;
     }
 
-    /// The producer has a new epoch, with which sequence numbers start again. Nothing may be in flight.
+    /// Resets the sequence number after a producer epoch bump. No batch may be in flight.
     pub fn restart_sequence(&mut self) {
-        assert!(self.in_flight == 0 && self.retry.is_empty(), "what is sent again keeps its number");
+        assert!(self.in_flight == 0 && self.retry.is_empty(), "a retry must keep its sequence number");
         self.sequence = 0;
     }
 
@@ -208,59 +209,58 @@ impl Feed {
         let batch = Batch { first: self.taken, count, sequence: self.sequence, closed_loop_ns };
         self.taken += u64::from(count);
         self.room = None;
-        // Sequence numbers run from 0 to 2^31 - 1 and start again at 0 (`DefaultRecordBatch.incrementSequence`).
+        // Sequence numbers wrap from 2^31 - 1 to 0 (`DefaultRecordBatch.incrementSequence`).
         self.sequence = ((i64::from(self.sequence) + i64::from(count)) & 0x7fff_ffff) as i32;
         self.in_flight += 1;
         self.unwritten.push(batch);
         batch
     }
 
-    /// A batch was written.
+    /// Marks a batch in flight as acknowledged.
     pub fn settle(&mut self, batch: &Batch) {
         self.written += u64::from(batch.count);
-        // Those given up stay in front; what is in flight is found near the end.
+        // Search backwards, because failed batches accumulate at the front.
         let position = self.unwritten.iter().rposition(|other| other.first == batch.first);
-        self.unwritten.remove(position.expect("only batches in flight are settled"));
+        self.unwritten.remove(position.expect("only batches in flight can complete"));
         self.remove_in_flight();
     }
 
-    /// A batch failed for good.
+    /// Marks a batch in flight as permanently failed.
     pub fn give_up(&mut self, batch: &Batch) {
         self.given_up += u64::from(batch.count);
         self.remove_in_flight();
     }
 
     fn remove_in_flight(&mut self) {
-        self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight are settled");
+        self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight can complete");
         self.failures_in_a_row = 0;
     }
 
-    /// Records written for good.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// From now on the partition's batches take another connection: what is in flight must be answered first, or the two
-    /// connections could overtake each other.
+    /// Pauses the partition until its batches in flight complete, so that batches on the new connection
+    /// cannot overtake them.
     pub fn change_connection(&mut self) {
         self.moving = true;
     }
 
-    /// How often in a row a batch had to be sent again.
     pub fn failures_in_a_row(&self) -> u32 {
         self.failures_in_a_row
     }
 
-    /// A batch in flight must be sent again, not before `not_before_ns`.
+    /// Queues a batch in flight for a retry at `not_before_ns` or later.
     pub fn send_again(&mut self, batch: Batch, not_before_ns: u64) {
-        self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight are sent again");
+        self.in_flight = self.in_flight.checked_sub(1).expect("only batches in flight are retried");
         self.failures_in_a_row += 1;
         let at = self.retry.partition_point(|waiting| waiting.first < batch.first);
         self.retry.insert(at, batch);
         self.not_before_ns = self.not_before_ns.max(not_before_ns);
     }
 
-    /// Records that are due at `now_ns` and neither written nor given up. Without a schedule, those that await a retry.
+    /// Records that are due at `now_ns` and neither written nor permanently failed. Without a schedule, those
+    /// that await a retry.
     ///
     /// Records in flight count: a few large requests can hold several seconds of the schedule.
     pub fn backlog(&self, pace: &Pace, now_ns: u64) -> u64 {
@@ -274,10 +274,10 @@ impl Feed {
         }
     }
 
-    /// Adds to `latency` how long each record that is due at `end_ns` and was not written has waited until then, and returns how
-    /// many those are. Records of the schedule that were due before `from_ns` are left out.
+    /// Adds to `latency` the wait until `end_ns` of each record that is due but unacknowledged, and returns
+    /// their number. Scheduled records that were due before `from_ns` are excluded.
     ///
-    /// Without them a broker that stops answering would be judged by the answers that it gave before.
+    /// Otherwise a broker that stops responding would be judged only by its earlier responses.
     pub fn charge_unwritten(
         &self,
         pace: &Pace,
@@ -303,7 +303,7 @@ impl Feed {
                     self.unwritten.iter().map(|batch| batch.first..batch.first + u64::from(batch.count));
                 for range in taken.chain(std::iter::once(self.taken..due)) {
                     let (mut next, end) = (range.start.max(skipped), range.end.min(due));
-                    // All records whose waits share a bucket of the histogram at once: a backlog may be of any length.
+                    // Record a whole histogram bucket per iteration, because the backlog is unbounded.
                     while next < end {
                         let intended_ns = schedule.intended_ns(self.share.index_of(next));
                         let waited_ns = (end_ns - intended_ns).min(latency.high());
@@ -319,7 +319,7 @@ impl Feed {
         charged
     }
 
-    /// Records handed out so far, each counted once.
+    /// The number of records put into batches so far, excluding retries.
     pub fn taken(&self) -> u64 {
         self.taken
     }
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(feed.next(&pace, 0, |_| 100, false), Next::At(5 * MS));
         let batch = ready(feed.next(&pace, 5 * MS, |_| 100, false));
         assert_eq!((batch.first, batch.count), (0, 6));
-        // Of the next batch, with room for three: full when the ninth record is due.
+        // With a capacity of three, the next batch is full when the ninth record is due.
         assert_eq!(feed.next(&pace, 6 * MS, |_| 3, false), Next::At(8 * MS));
         assert_eq!(ready(feed.next(&pace, 8 * MS, |_| 3, false)).count, 3);
     }
@@ -508,7 +508,7 @@ mod tests {
         assert!(refused.first < again.first && again.first < in_flight.first);
         let Pace::Open { schedule, .. } = &pace else { panic!("an open loop") };
         let total = feed.share.count_in(schedule.total());
-        // The warm-up ends among the refused records.
+        // The warm-up ends within the rejected batch.
         for (from_ns, end_ns) in [(0, 2500 * MS), (200 * MS, 2500 * MS), (0, 7_200_000 * MS)] {
             let (mut expected, mut found) = (new_histogram(), new_histogram());
             for number in u64::from(written.count)..total {

@@ -1,7 +1,7 @@
 //! Produce requests built in one reused buffer.
 //!
-//! Versions 9 to 12 of the request have one layout (flexible, topics by name); it is written here by hand so that batches are built
-//! where they are sent from. A test reads it back with the codec.
+//! Versions 9 to 12 share one layout (flexible, topics by name). It is encoded by hand so that batches are
+//! built directly in the send buffer. A test decodes it with the generated codec.
 
 use crate::payload::BATCH_HEADER_BYTES;
 
@@ -11,31 +11,28 @@ const PRODUCE: i16 = 0;
 /// The versions of Produce with this layout.
 pub const VERSIONS: std::ops::RangeInclusive<i16> = 9..=12;
 
-/// What stands in every produce request of a run.
+/// The fields that are the same in all requests of a producer.
 #[derive(Debug, Clone)]
 pub struct RequestFields {
     /// Version of the request, one of [`VERSIONS`].
     pub version: i16,
-    /// Name that the client gives itself.
     pub client_id: String,
     /// 0, 1 or -1 (all).
     pub acks: i16,
-    /// How long the broker may take.
     pub timeout_ms: i32,
-    /// The producer's transactional id, if it writes in transactions.
     pub transactional_id: Option<String>,
-    /// Name of the topic.
     pub topic: String,
 }
 
-/// A request buffer that remembers where batches lie in it, so that a batch of the same length in the same place is only patched.
+/// A request buffer that remembers the positions of its batches, so that a batch of the same length at the
+/// same position is only patched.
 #[derive(Debug, Default)]
 pub struct Frame {
     bytes: Vec<u8>,
     len: usize,
-    /// Start and record count of the uncompressed batches of the request before this one.
+    /// The position and record count of each uncompressed batch in the previous request.
     known: Vec<(usize, u32)>,
-    /// How many batches of the current request are written.
+    /// The number of batches written to the current request.
     written: usize,
 }
 
@@ -66,8 +63,8 @@ impl Frame {
         self.put_uvarint(batches + 1);
     }
 
-    /// Adds an uncompressed batch of `len` bytes and `count` records, which `write` fills in. `write` is told whether the records
-    /// of an earlier batch of the same length are in place already.
+    /// Adds an uncompressed batch of `len` bytes and `count` records, which `write` fills in. Its second
+    /// argument is true if the buffer already holds an earlier batch with the same record count.
     pub fn batch(&mut self, partition: i32, len: usize, count: u32, write: impl FnOnce(&mut [u8], bool)) {
         self.put(&partition.to_be_bytes());
         self.put_uvarint(len + 1);
@@ -85,7 +82,8 @@ impl Frame {
         self.put(&[0]); // tagged fields of the partition
     }
 
-    /// Adds a batch whose records are compressed: `payload` follows a header that `write` fills in, given the whole batch.
+    /// Adds a batch whose records are compressed: `payload` follows a header that `write` fills in, given the
+    /// whole batch.
     pub fn compressed_batch(&mut self, partition: i32, payload: &[u8], write: impl FnOnce(&mut [u8])) {
         let len = BATCH_HEADER_BYTES + payload.len();
         self.put(&partition.to_be_bytes());
@@ -99,7 +97,7 @@ impl Frame {
         self.put(&[0]);
     }
 
-    /// Ends the request and gives the bytes to send, length prefix included.
+    /// Completes the request and returns it, including the length prefix.
     pub fn finish(&mut self) -> &[u8] {
         self.put(&[0, 0]); // tagged fields of the topic and of the request
         let size = (self.len - 4) as i32;
@@ -129,5 +127,5 @@ impl Frame {
     }
 }
 
-/// Bytes that a batch takes in a request beyond its own.
+/// The maximum framing per batch: partition index, length and tagged fields.
 pub const BATCH_OVERHEAD: usize = 4 + 5 + 1;

@@ -1,4 +1,4 @@
-//! One connection of a produce run: sends what its partitions have ready, takes the answers, and comes back after it broke.
+//! One connection of a producer: sends ready batches, handles responses, and reconnects after failures.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,22 +20,22 @@ use crate::signal::Signal;
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A request whose answer has not come.
+/// A request that awaits its response.
 struct InFlight {
     correlation_id: i32,
     sent_ns: u64,
     sent: Vec<Sent>,
 }
 
-/// A connection and what is in flight on it.
+/// A connection to one broker and its requests in flight.
 pub struct Lane {
-    /// Its number in the worker.
+    /// The index among the worker's senders.
     number: usize,
-    /// The broker that it leads to, by id; the address may change.
+    /// The broker's id. Its address may change.
     pub broker: i32,
     client: Rc<Client>,
     in_flight: RefCell<VecDeque<InFlight>>,
-    /// Raised when there may be something to send that was not there before.
+    /// Notified when new batches may be ready to send.
     pub wake: Signal,
     doomed: Signal,
     cursor: Cell<usize>,
@@ -43,7 +43,7 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// A lane without connection.
+    /// Does not connect yet.
     pub fn new(number: usize, broker: i32, client: Rc<Client>) -> Lane {
         Lane {
             number,
@@ -57,12 +57,12 @@ impl Lane {
         }
     }
 
-    /// Connects to the lane's broker.
     pub async fn connect(&self) -> Result<Connection, ClientError> {
         connect_to_broker(&self.client, self.broker).await
     }
 
-    /// Serves the connection until the worker stops, making it again whenever it breaks. `first` is the initial connection.
+    /// Sends and receives until the worker stops, and reconnects after failures. `first` is the initial
+    /// connection.
     pub async fn run(&self, worker: Rc<Worker>, first: Option<Connection>) {
         let mut next = first;
         while !worker.is_stopped() {
@@ -98,7 +98,7 @@ impl Lane {
         }
     }
 
-    /// Uses the connection until it fails or the lane is told to end.
+    /// Uses the connection until it fails or is closed.
     async fn serve(&self, worker: &Worker, mut connection: Connection) -> Result<(), BenchError> {
         let serving = pin!(async {
             loop {
@@ -179,7 +179,7 @@ impl Lane {
         }
     }
 
-    /// Ends the connection if its oldest request has waited longer than `limit_ns` for its answer.
+    /// Closes the connection if its oldest request has been in flight for more than `timeout_ns`.
     pub fn check_timeout(&self, now_ns: u64, limit_ns: u64) {
         let oldest = self.in_flight.borrow().front().map(|request| request.sent_ns);
         if oldest.is_some_and(|sent_ns| now_ns.saturating_sub(sent_ns) > limit_ns) {
@@ -187,7 +187,7 @@ impl Lane {
         }
     }
 
-    /// Ends the connection, whatever it is doing.
+    /// Closes the connection, even with requests in flight.
     pub fn end(&self) {
         self.doomed.raise();
     }

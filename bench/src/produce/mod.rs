@@ -1,15 +1,15 @@
-//! `bench produce`: offers records on a schedule and counts latency from the moment at which each was meant to be sent.
+//! `bench produce`: sends records on a schedule, and measures latency from each record's intended send time.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `feed` | what a partition has to send next, retries included |
-//! | `frame` | the bytes of requests |
-//! | `worker` | a producer's partitions, answers and counts |
-//! | `lane` | one connection |
-//! | `run` | a producer's life: connections, metadata, the end |
-//! | `parts` | the producers and consumers of one run |
+//! | `accumulator` | the batching and retry state of a partition |
+//! | `frame` | request encoding |
+//! | `worker` | a producer's partitions, response handling and statistics |
+//! | `sender` | one connection |
+//! | `run` | a producer's lifecycle: connections, metadata refreshes, the drain |
+//! | `participant` | the producers and consumers of one run |
 //! | `sustained` | whether the target rate was sustained |
-//! | `transactions` | producers that write in transactions |
+//! | `transactions` | transactional producers |
 
 mod feed;
 mod frame;
@@ -54,18 +54,20 @@ use transactions::{TransactionArgs, TransactionsEnd};
 pub struct ProduceArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// Target rate in records per second, such as 1000, 50k or 1M; 'max' sends full batches as fast as --max-in-flight allows
+    /// Target rate in records per second, such as 1000, 50k or 1M; 'max' sends full batches as fast as
+    /// --max-in-flight allows
     #[arg(long, default_value = "100k", value_parser = units::parse_rate)]
     rate: Rate,
-    /// Number of producers that share the rate, each with its own connections and, if idempotent, producer id [default: one per core]
+    /// Number of producers that share the rate, each with its own connections and, if idempotent, producer id
+    /// [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     producers: Option<u16>,
-    /// Number of consumers that share the partitions during the run. They measure end-to-end latency and verify that every
-    /// acknowledged record arrives exactly once, in order and intact
+    /// Number of consumers that share the partitions during the run. They measure end-to-end latency and
+    /// verify that every acknowledged record arrives exactly once, in order and intact
     #[arg(long, default_value_t = 0)]
     consumers: u16,
-    /// Record value size in bytes, at least 24: 1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5 (median, sigma) or
-    /// mix:100=9,10KiB=1 (weighted)
+    /// Record value size in bytes, at least 24: 1KiB (fixed), 100..2KiB (uniform), lognormal:1KiB:0.5
+    /// (median, sigma) or mix:100=9,10KiB=1 (weighted)
     #[arg(long, default_value = "100")]
     size: Sizes,
     /// Content of record values
@@ -137,18 +139,18 @@ impl ProduceArgs {
         self.fetch.check()
     }
 
-    /// How many producers share the rate.
+    /// The number of producers that share the rate.
     fn producers(&self) -> usize {
-        // A run sets the number before it starts.
+        // `measure` fills in the default before the run starts.
         self.producers.map_or(1, usize::from)
     }
 
-    /// So many records are due at the same moment.
+    /// The number of records per schedule entry: those of a transaction, or one.
     fn records_at_once(&self) -> f64 {
         if self.transactions.transactional { f64::from(self.transactions.transaction_records) } else { 1.0 }
     }
 
-    /// How the run's consumers read.
+    /// The fetch options of the run's consumers, with the default isolation level applied.
     fn fetch(&self) -> FetchArgs {
         let usual = if self.transactions.transactional {
             Isolation::ReadCommitted
@@ -162,7 +164,7 @@ impl ProduceArgs {
         units::whole_seconds(self.warmup)
     }
 
-    /// Warm-up and measured time.
+    /// The warm-up plus the measurement time.
     fn end_ns(&self) -> u64 {
         self.warmup_seconds() * INTERVAL_NS + self.duration.as_nanos() as u64
     }
@@ -204,7 +206,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), BenchError> {
     measure_and_report(&args.output, &args.limits, args.consumers > 0, || measure(args))
 }
 
-/// Makes the load and returns what came of it.
+/// Runs the workload and builds its report.
 fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let brokers = Brokers::find(&args.target.connect)?;
     let (topic, reached) =
@@ -256,7 +258,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     }
     if args.consumers > 0 {
         let lost = acknowledged_and_not_read(&producers, &reading.distinct);
-        // Only a consumer that has reached the log end can tell a lost record from a late one.
+        // Only a consumer that has reached the log end can distinguish a lost record from a late one.
         let is_conclusive = !reading.stopped_early && args.acks != 0;
         let delay_ns = reading.last_arrival_ns.saturating_sub(last_completion_ns);
         let end_ns = reading.last_arrival_ns.max(end_ns);
@@ -321,7 +323,7 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     Ok(report)
 }
 
-/// The figures that decide whether `target_rate` was sustained.
+/// The measurements that decide whether `target_rate` was sustained.
 fn load(args: &ProduceArgs, report: &Report, target_rate: f64, partitions: usize, gave_up: u64) -> Load {
     let producers = args.producers() as f64;
     // A full batch does not linger.
@@ -337,7 +339,8 @@ fn load(args: &ProduceArgs, report: &Report, target_rate: f64, partitions: usize
     }
 }
 
-/// Reports how far the run's consumers were behind. Their last record arrived `delay_ns` after the last acknowledgment.
+/// Reports how far the run's consumers were behind. Their last record arrived `delay_ns` after the last
+/// acknowledgment.
 fn add_consumer_lag(reading: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
     reading.set_final_backlog(
         reading.drain_points.iter().map(|point| point.records).sum::<u64>() + reading.unfinished,
@@ -355,11 +358,11 @@ fn add_consumer_lag(reading: &mut Report, delay_ns: u64, fetch: &FetchArgs) {
     }
 }
 
-/// The run's producers and consumers; they are dealt to the cores in this order.
+/// Creates the run's producers and consumers, in the order in which they are assigned to cores.
 fn parts(args: &ProduceArgs, brokers: &Brokers, topic: &Topic) -> Vec<Part> {
     let left = Arc::new(AtomicUsize::new(0));
     let producer = |number| {
-        // The low half of a random UUID: no two producers of a topic have the same.
+        // The low 32 bits of a random UUID, so that collisions between the producers of a topic are unlikely.
         let source = Uuid::new_v4().as_u128() as u32;
         let setup = ProducerSetup::new(args, brokers, topic, number, source);
         Part::Producer(Box::new(setup), Left::new(&left))
@@ -387,7 +390,7 @@ fn parts(args: &ProduceArgs, brokers: &Brokers, topic: &Topic) -> Vec<Part> {
     (0..args.producers()).map(producer).chain((0..consumers).map(consumer)).collect()
 }
 
-/// Records that a producer was told were written, and no consumer has seen.
+/// Counts the acknowledged records that no consumer has received.
 fn acknowledged_and_not_read(producers: &[ProducerEnd], distinct: &BTreeMap<(i32, u32), u64>) -> u64 {
     let of_producer = |end: &ProducerEnd| -> u64 {
         let unread = |(partition, written): &(i32, u64)| {
@@ -398,7 +401,7 @@ fn acknowledged_and_not_read(producers: &[ProducerEnd], distinct: &BTreeMap<(i32
     producers.iter().map(of_producer).sum()
 }
 
-/// What became of the transactions of all producers, if they had some.
+/// Merges the transaction statistics of all producers; `None` without transactions.
 fn transactions_of(producers: &[ProducerEnd], seconds: f64) -> Option<Transactions> {
     let mut all: Option<TransactionsEnd> = None;
     for end in producers.iter().filter_map(|producer| producer.transactions.as_ref()) {

@@ -1,4 +1,4 @@
-//! The producers and consumers of one run, as its crew knows them.
+//! Combines producers and consumers into one worker type, so that a run can have both.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,24 +9,22 @@ use crate::consume::{ConsumerEnd, ConsumerSetup, ReadyConsumer};
 use crate::crew::{Seconds, Worker};
 use crate::error::BenchError;
 
-/// The crew's side of producers, and that of consumers.
+/// The role index of producers.
 pub const WRITING: usize = 0;
-/// See [`WRITING`].
+/// The role index of consumers.
 pub const READING: usize = 1;
 
 /// One of a run's producers or consumers.
 pub enum Part {
-    /// Writes; the guard tells consumers when it has ended.
+    /// Dropping the guard signals to consumers that the producer has finished.
     Producer(Box<ProducerSetup>, Left),
-    /// Reads what the producers write.
     Consumer(Box<ConsumerSetup>),
 }
 
-/// Counts a producer as one that has not ended, until it is dropped.
+/// Counts a producer as running until it is dropped.
 pub struct Left(Arc<AtomicUsize>);
 
 impl Left {
-    /// One more.
     pub fn new(count: &Arc<AtomicUsize>) -> Left {
         count.fetch_add(1, Ordering::AcqRel);
         Left(Arc::clone(count))
@@ -39,7 +37,7 @@ impl Drop for Left {
     }
 }
 
-/// A part that waits for the start.
+/// A participant that waits for the start.
 pub enum ReadyPart {
     Producer(Box<ReadyProducer>, Left),
     Consumer(Box<ReadyConsumer>),

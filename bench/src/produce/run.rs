@@ -1,4 +1,4 @@
-//! A producer's life: connect, wait for the start, send, follow the leaders, drain, end.
+//! The lifecycle of a producer: connect, wait for the start, send, follow leader changes, and drain.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -27,24 +27,24 @@ const DRAIN_TICK: Duration = Duration::from_millis(5);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 /// Kafka's default `transaction.timeout.ms`: after this long the transaction has been aborted anyway.
 const TRANSACTION_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Room for what a request holds besides batches.
+/// Bytes reserved for the fields of a request other than its batches.
 const REQUEST_OVERHEAD: usize = 1024;
-/// Kafka's default for the largest request of a producer.
+/// Kafka's default `max.request.size`.
 const REQUEST_BYTES: usize = 1 << 20;
 
-/// All that a producer needs, to be taken to its thread.
+/// The configuration of a producer, which is sent to its thread.
 pub struct ProducerSetup {
     args: ProduceArgs,
     brokers: Brokers,
     topic: Topic,
-    /// Which of the run's producers it is.
+    /// The index among the run's producers.
     number: usize,
-    /// What its records say where they come from.
+    /// The id that identifies this producer in record stamps.
     source: u32,
 }
 
 impl ProducerSetup {
-    /// The setup of producer `number` of the run. Every producer writes to all partitions.
+    /// Configures producer `index` of the run. Every producer writes to all partitions.
     pub fn new(
         args: &ProduceArgs,
         brokers: &Brokers,
@@ -55,11 +55,12 @@ impl ProducerSetup {
         ProducerSetup { args: args.clone(), brokers: brokers.clone(), topic: topic.clone(), number, source }
     }
 
-    /// Which records of the producer's schedule go to which partition, in the order of partitions.
+    /// Divides the producer's schedule among the partitions, in partition order.
     fn shares(&self) -> Vec<Share> {
         let partitions = self.topic.partitions.len();
         if self.args.keys == 0 {
-            // Producers begin at different partitions, or all would fill the same batch at the same time.
+            // Producers start at different partitions, so that they do not all write to the same one at the
+            // same time.
             let shift = self.number * partitions / self.args.producers();
             let place = |position: usize| ((position + shift) % partitions) as u64;
             return (0..partitions)
@@ -78,7 +79,7 @@ impl ProducerSetup {
         let shares = self.shares();
         let ProducerSetup { args, brokers, topic, number, source } = self;
         let client = Rc::new(brokers.client());
-        // Lanes connect to the addresses that this caches.
+        // Caches the addresses that the senders connect to.
         client.brokers().await?;
         let lanes = Rc::new(Lanes {
             list: RefCell::default(),
@@ -129,7 +130,7 @@ pub struct ReadyProducer {
     topic: Topic,
     lanes: Rc<Lanes>,
     slots: Vec<(Slot, usize)>,
-    /// The first connection of each lane.
+    /// The initial connection of each sender.
     connections: Vec<Connection>,
     /// Present with `--transactional`.
     transactional: Option<TransactionalProducer>,
@@ -138,17 +139,17 @@ pub struct ReadyProducer {
 
 #[derive(Debug, Clone, Default)]
 pub struct ProducerEnd {
-    /// What its records say where they come from.
+    /// The id that identifies this producer in record stamps.
     pub source: u32,
     /// Records that were written, by partition.
     pub written: Vec<(i32, u64)>,
     /// Records that never completed.
     pub unfinished: u64,
-    /// Records given up after an error.
+    /// Records that failed permanently.
     pub gave_up: u64,
     /// When the last batch completed, since the start of the run.
     pub last_completion_ns: u64,
-    /// What became of its transactions, if it had some.
+    /// Present with `--transactional`.
     pub transactions: Option<TransactionsEnd>,
 }
 
@@ -156,12 +157,13 @@ pub struct ProducerEnd {
 struct Lanes {
     list: RefCell<Vec<Rc<Lane>>>,
     connections: usize,
-    /// Refreshes the metadata, and knows the brokers' addresses.
+    /// Refreshes the metadata and caches the brokers' addresses.
     client: Rc<Client>,
 }
 
 impl Lanes {
-    /// The number of the lane to `broker` for the slot at `position`; new lanes are added to `list` without connection.
+    /// Returns the index of the sender to `broker` for the partition at `position`. Missing senders are added
+    /// to `list`, unconnected.
     fn lane_for(&self, broker: i32, position: usize) -> usize {
         let mut list = self.list.borrow_mut();
         let turn = position % self.connections;
@@ -179,7 +181,7 @@ impl Lanes {
 }
 
 impl ReadyProducer {
-    /// Sends until the end of the schedule, and waits for what is in flight.
+    /// Sends until the end of the schedule, then drains the outstanding records.
     pub async fn run(self, clock: Clock, seconds: Seconds) -> Result<ProducerEnd, BenchError> {
         let ReadyProducer { args, number, topic, lanes, slots, connections, transactional, plan } = self;
         let end_ns = seconds.end_ns();
@@ -257,9 +259,10 @@ fn spawn_lane(worker: &Rc<Worker>, lane: Rc<Lane>, connection: Option<Connection
     broker_runtime::spawn(async move { lane.run(worker, connection).await });
 }
 
-/// Hands over seconds and ends connections without answer, until everything has completed or the drain time is over.
+/// Publishes intervals and enforces request timeouts until all records have completed or the drain timeout
+/// expires.
 async fn tick_until_done(worker: &Worker, lanes: &Lanes, args: &ProduceArgs) {
-    // The broker may take its whole time; after twice that nothing will come.
+    // The broker may use the full request timeout, so the client waits twice as long.
     let timeout_ns = 2 * args.request_timeout.as_nanos() as u64;
     loop {
         if worker.heed_interruption() {
@@ -281,7 +284,7 @@ async fn tick_until_done(worker: &Worker, lanes: &Lanes, args: &ProduceArgs) {
     }
 }
 
-/// Looks leaders up whenever a connection finds that it has to, and moves partitions to the connections of their new leaders.
+/// Refreshes the metadata on demand, and moves partitions to the connections of their new leaders.
 async fn follow_leaders(worker: Rc<Worker>, lanes: Rc<Lanes>, name: String) {
     loop {
         worker.refresh.wait(None).await;

@@ -1,13 +1,15 @@
-//! Whether a run sustained its target rate: it did unless its backlog grew during the measurement.
+//! Decides whether a run sustained its target rate, which it did unless its backlog grew during the
+//! measurement.
 //!
-//! A backlog as such proves nothing. Records that linger or are in flight are part of it, so a distant broker has a large one.
+//! The size of the backlog alone proves nothing. It includes lingering and in-flight records, so it is large
+//! with a distant broker.
 
 /// The backlog may grow by the records of this many seconds.
 const TOLERANCE_SECONDS: f64 = 0.1;
-/// A smallest latency above this share of the measurement is a stall, not a round trip.
+/// A minimum latency above this fraction of the measurement time is a stall, not a round trip.
 const ROUND_TRIP_SHARE_MAX: f64 = 0.25;
 
-/// The figures of an open-loop run that decide whether it was sustained.
+/// The measurements of an open-loop run that decide whether it was sustained.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
     /// Records per second.
@@ -19,7 +21,7 @@ pub struct Load {
     /// The backlog at the end of the schedule, plus the records that failed permanently.
     pub final_backlog: u64,
     pub min_latency_seconds: f64,
-    /// Records that a producer may hold back or send at once, whatever the broker's speed.
+    /// Records that producers may hold back or send in one burst, regardless of the broker's speed.
     pub batched_records: f64,
 }
 

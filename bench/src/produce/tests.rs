@@ -1,4 +1,4 @@
-//! Runs against a fake broker, and the hand-written bytes against the codec.
+//! Tests of `bench produce` against a fake broker, and of its request encoder against the generated codec.
 
 use std::collections::BTreeMap;
 
@@ -35,15 +35,15 @@ pub(crate) fn produce_to(address: &str, options: &str) -> Report {
     measure(&line.args).expect("the run succeeds")
 }
 
-/// All records of a partition, checked like a leader checks them: (sequence or -1, key, value) in order.
+/// Validates a partition's batches, and returns its records in order as (sequence or -1, key, value).
 fn records(broker: &FakeBroker, topic: &str, partition: usize) -> Vec<(i32, Option<Vec<u8>>, Vec<u8>)> {
     let mut all = Vec::new();
     for bytes in broker.log(topic, partition).expect("the topic").batches {
-        let batch = BatchView::parse(&bytes).expect("a sound batch");
+        let batch = BatchView::parse(&bytes).expect("a valid batch");
         batch.check_crc().expect("the right CRC");
         let payload = decompress(&batch, 1 << 20).expect("decompresses");
         for (number, record) in RecordIter::new(&batch, &payload).enumerate() {
-            let record = record.expect("a sound record");
+            let record = record.expect("a valid record");
             let sequence = if batch.base_sequence() < 0 { -1 } else { batch.base_sequence() + number as i32 };
             let value = record.value.expect("a value").to_vec();
             all.push((sequence, record.key.map(<[u8]>::to_vec), value));
@@ -63,7 +63,8 @@ fn requests_and_batches_written_by_hand_are_what_the_codec_reads() {
     let payload = Payload::new(&plan);
     let mut frame = Frame::default();
     for version in VERSIONS {
-        // The second time the buffer holds an older request with other batch lengths, the third time the same.
+        // The second time the buffer holds an older request with other batch lengths, the third time the
+        // same.
         for counts in [[3, 5], [2, 7], [2, 7]] {
             let fields = RequestFields {
                 version,
@@ -110,7 +111,7 @@ fn requests_and_batches_written_by_hand_are_what_the_codec_reads() {
                 batch.check_crc().expect("the right CRC");
                 assert_eq!((batch.record_count(), batch.base_timestamp()), (count as i32, 42));
                 let read: Vec<_> =
-                    RecordIter::new(&batch, batch.payload()).map(|r| r.expect("sound")).collect();
+                    RecordIter::new(&batch, batch.payload()).map(|r| r.expect("valid")).collect();
                 assert_eq!(read.len(), count as usize);
                 let last = read.last().expect("not empty");
                 assert_eq!(last.key, Some(&b"0000000009"[..]));
@@ -170,7 +171,7 @@ fn refused_batches_are_sent_again_in_order_and_counted_by_name() {
     let sequences: Vec<i32> =
         records(&broker, "bench", 0).into_iter().map(|(sequence, ..)| sequence).collect();
     assert_eq!(sequences, (0..1000).collect::<Vec<_>>());
-    // The first record waited for its second try, and that is in the latencies.
+    // The latencies include the retry backoff of the first record.
     assert!(report.latency.is_some_and(|latency| latency.max_ns >= 100_000_000));
 }
 
@@ -278,7 +279,7 @@ fn several_producers_share_the_rate_and_each_has_its_own_sequences() {
     }
     assert_eq!(next.len(), 12, "each producer writes to each partition");
     stamps.sort_unstable();
-    assert!(stamps.windows(2).all(|pair| pair[1] - pair[0] == 1_000_000), "together they are as even as one");
+    assert!(stamps.windows(2).all(|pair| pair[1] - pair[0] == 1_000_000), "send times are evenly spaced");
 }
 
 #[test]
@@ -311,7 +312,7 @@ fn the_runs_own_consumers_see_every_record_once() {
     assert_eq!((verification.checked, verification.is_sound()), (1000, true), "{verification:?}");
     assert_eq!(reading.records, 1000);
     assert_eq!(reading.latency.as_ref().map(|latency| latency.count), Some(1000));
-    report.verdict().expect("nothing is wrong");
+    report.verdict().expect("the run passes");
 }
 
 #[test]
@@ -331,7 +332,8 @@ fn records_that_are_acknowledged_and_never_come_are_lost() {
 
 #[test]
 fn readers_of_committed_records_get_each_of_them_once_and_no_aborted_one() {
-    // Producers of version 0 name their partitions to the coordinator, those of version 2 have a new epoch after each transaction.
+    // With transaction version 0, producers add partitions explicitly. With version 2, each transaction bumps
+    // the epoch.
     for version in [0, 2] {
         let broker = FakeBroker::start();
         broker.set_transaction_version(version);
@@ -343,13 +345,13 @@ fn readers_of_committed_records_get_each_of_them_once_and_no_aborted_one() {
         assert_eq!((transactions.committed, transactions.aborted), (64, 16));
         assert_eq!((report.records, report.unfinished), (2000, 0));
         assert_eq!(report.latency.as_ref().map(|latency| latency.count), Some(64), "one for each commit");
-        report.verdict().expect("nothing is wrong");
+        report.verdict().expect("the run passes");
         assert_eq!(report.end_to_end.as_ref().map(|reading| reading.records), Some(1600));
         for (isolation, records) in [("read_committed", 1600), ("read_uncommitted", 2000)] {
             let options = format!("--from beginning --isolation {isolation}");
             let reading = consume_from(&broker.address, &options);
             assert_eq!(reading.records, records, "{isolation}");
-            reading.verdict().expect("nothing is wrong");
+            reading.verdict().expect("the run passes");
         }
     }
 }
@@ -365,5 +367,5 @@ fn a_transaction_whose_records_are_refused_for_a_while_is_committed_later() {
     assert!(
         report.retried > 0 && report.latency.as_ref().is_some_and(|latency| latency.max_ns >= 100_000_000)
     );
-    report.verdict().expect("nothing is wrong");
+    report.verdict().expect("the run passes");
 }

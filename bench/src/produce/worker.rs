@@ -1,7 +1,7 @@
-//! One core's part of a produce run: its partitions, what is in flight, and what has been counted.
+//! The state of one producer: its partitions, batches in flight and statistics.
 //!
-//! The worker decides what goes into the next request of a connection and what an answer means; the connections themselves are in
-//! `lane`. With transactions, [`Ledger`] decides when records are due and when they count.
+//! The worker builds the requests of each connection and handles their responses; `sender` performs the I/O.
+//! With transactions, [`TransactionTracker`] decides when records are due and when they are counted.
 
 use std::cell::{Cell, RefCell, RefMut};
 
@@ -21,63 +21,57 @@ use crate::signal::Signal;
 use crate::stats::Interval;
 use crate::timeline::Timeline;
 
-/// Kafka's error codes that the producer treats in its own way.
+/// Kafka error codes that the producer handles specially.
 mod code {
     pub const NONE: i16 = 0;
     pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
     pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 }
 
-/// How long a partition waits before its batch is sent again.
+/// The delay before a batch is retried.
 const RETRY_BACKOFF_NS: u64 = 100_000_000;
-/// After so many failures in a row a batch is given up.
+/// A batch fails permanently after this many consecutive failures of its partition.
 const MOST_RETRIES: u32 = 1200;
 
-/// What a worker is told.
 #[derive(Debug, Clone)]
 pub struct WorkerPlan {
-    /// What stands in every request.
     pub request: RequestFields,
-    /// Requests in flight on a connection.
+    /// Maximum requests in flight per connection.
     pub max_in_flight: usize,
-    /// Largest request, unless one batch is larger.
+    /// The request size limit, which only a single batch may exceed.
     pub max_request_bytes: usize,
-    /// What records are made of.
     pub payload: PayloadPlan,
-    /// What the records say where they come from.
+    /// The id that identifies this producer in record stamps.
     pub source: u32,
-    /// Codec of batches.
     pub compression: Compression,
     /// Producer id and epoch, if idempotent.
     pub producer: Option<(i64, i16)>,
-    /// Records in each transaction, if there are transactions.
+    /// Records per transaction; `None` without transactions.
     pub transaction_records: Option<u32>,
-    /// When counting starts, since the start of the run.
+    /// The end of the warm-up, since the start of the run.
     pub warmup_ns: u64,
 }
 
-/// A partition of this worker.
+/// The producer's state for one partition.
 pub struct Slot {
-    /// Its number.
     pub partition: i32,
-    /// What it has to send.
     pub feed: Feed,
-    /// Where its records begin among all that there could be: sizes and filler depend on it.
+    /// The generator index of the partition's first record, which determines sizes and filler.
     pub origin: u64,
-    /// The round of [`Worker::collect`] that took its last batch.
+    /// The latest round of [`Worker::collect`] that took a batch from this partition.
     pub round: u64,
-    /// What its records are called.
     pub numbering: Numbering,
 }
 
-/// Where a slot's batches go, and until when it need not be looked at: of thousands few have something to send.
+/// A partition's sender and wake-up times. They let scans skip idle partitions, as only a few of thousands
+/// may have data.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
-    /// The connection that leads to its leader.
+    /// The index of the sender to the partition's leader.
     pub lane: usize,
-    /// Nothing of it leaves by itself before, since the start of the run; 0 if that is not known.
+    /// The earliest time at which the partition triggers a request, since the start of the run; 0 if unknown.
     at_rest_until_ns: u64,
-    /// Nothing of it can travel along with others before.
+    /// The earliest time at which the partition has records to add to another partition's request.
     empty_until_ns: u64,
 }
 
@@ -87,7 +81,6 @@ impl Place {
     }
 }
 
-/// A batch in flight.
 #[derive(Debug, Clone, Copy)]
 pub struct Sent {
     slot: usize,
@@ -100,24 +93,21 @@ fn earlier(wake: Option<u64>, at: u64) -> Option<u64> {
     Some(wake.map_or(at, |wake| wake.min(at)))
 }
 
-/// One core's part of the run.
+/// The state that the senders of one producer share.
 pub struct Worker {
-    /// What it was told.
     pub plan: WorkerPlan,
     /// Producer id and epoch, if idempotent.
     pub producer: Cell<Option<(i64, i16)>>,
-    /// Its transactions, if it writes in some.
+    /// Present with `--transactional`.
     pub ledger: Option<Ledger>,
-    /// The run's clock.
     pub clock: Clock,
-    /// When records are due, or transactions.
+    /// Paces records, or transactions if the producer is transactional.
     pub(super) pace: Cell<Pace>,
-    /// When the run ends, as far as it has been heeded.
+    /// The end of the run, as of the last check for an interrupt.
     end_ns: Cell<u64>,
     payload: Payload,
-    /// Its partitions.
     pub(super) slots: RefCell<Vec<Slot>>,
-    /// For each slot, apart from them: all are looked at for each request.
+    /// Parallel to `partitions`, and stored separately because every request scans all entries.
     pub(super) places: RefCell<Vec<Place>>,
     round: Cell<u64>,
     completed: Cell<u64>,
@@ -126,12 +116,12 @@ pub struct Worker {
     gave_up: Cell<u64>,
     fatal: RefCell<Option<BenchError>>,
     stopped: Cell<bool>,
-    /// Raised when leaders must be looked up again.
+    /// Notified to request a metadata refresh.
     pub refresh: Signal,
 }
 
 impl Worker {
-    /// A worker that has sent nothing yet. `slots` are its partitions, each with the number of its lane.
+    /// `partitions` pairs each partition with the index of its sender.
     pub fn new(
         plan: WorkerPlan,
         clock: Clock,
@@ -162,7 +152,7 @@ impl Worker {
         }
     }
 
-    /// When the records of partitions are due.
+    /// The pace of the partitions' accumulators.
     fn pace_of_slots(&self) -> Pace {
         match &self.ledger {
             Some(ledger) => Pace::Granted { begun_ns: ledger.begun_ns() },
@@ -170,8 +160,8 @@ impl Worker {
         }
     }
 
-    /// Takes what the connection `lane` should send now, or when to look again. `cursor` remembers where the next turn begins, so
-    /// that no partition is favoured when a request is full.
+    /// Appends the ready batches of `sender` to `batches`, and returns when to poll again. `cursor` is where
+    /// the next scan starts, so that no partition is favored when requests are full.
     pub fn collect(&self, lane: usize, cursor: &Cell<usize>, sent: &mut Vec<Sent>) -> Option<u64> {
         let now = self.clock.now_ns();
         let pace = self.pace_of_slots();
@@ -183,7 +173,8 @@ impl Worker {
         let start = cursor.get();
         let round = self.round.get() + 1;
         self.round.set(round);
-        // The first round finds out whether any batch has to leave; the second lets the others travel along.
+        // The first pass looks for a ready batch. The second adds the lingering batches of other partitions
+        // to its request.
         for eager in [false, true] {
             for step in 0..count {
                 let number = if start + step < count { start + step } else { start + step - count };
@@ -231,7 +222,7 @@ impl Worker {
         wake
     }
 
-    /// Builds the request that carries `sent`, and notes the size of compressed batches.
+    /// Encodes the request for `batches`, and updates their sizes after compression.
     pub fn build<'f>(
         &self,
         frame: &'f mut Frame,
@@ -260,7 +251,7 @@ impl Worker {
                 producer_epoch,
                 base_sequence,
             };
-            // Record i of the schedule has key i mod keys, which is its place in the cycle.
+            // Record i of the schedule has key i mod keys, which is its position in the cycle.
             let key = |number: u32| match self.plan.payload.keyed {
                 true => feed.share.place_of(batch.first + u64::from(number)),
                 false => 0,
@@ -294,7 +285,7 @@ impl Worker {
         Ok(frame.finish())
     }
 
-    /// A request without answer (acks=0) is in the kernel's hands.
+    /// Completes the batches of an acks=0 request that has been written to the socket.
     pub fn written_without_answer(&self, sent: &[Sent]) {
         self.count_request();
         for entry in sent {
@@ -302,7 +293,7 @@ impl Worker {
         }
     }
 
-    /// Takes the broker's answer to a request. Returns false if the answer does not fit the request.
+    /// Handles a produce response. Returns false if its partitions do not match the request.
     pub fn answered(&self, sent: &[Sent], response: &ProduceResponse<'_>) -> bool {
         self.count_request();
         let mut open: Vec<Option<&Sent>> = sent.iter().map(Some).collect();
@@ -313,7 +304,7 @@ impl Worker {
                 let is_meant = |entry: &Option<&Sent>| {
                     entry.is_some_and(|sent| slots[sent.slot].partition == answer.index)
                 };
-                // Brokers answer in the order of the request, though nothing obliges them to.
+                // Brokers usually keep the order of the request, but the protocol does not require it.
                 let expected = open.get(number).is_some_and(is_meant).then_some(number);
                 expected.or_else(|| open.iter().position(is_meant))
             };
@@ -325,7 +316,7 @@ impl Worker {
         open.iter().all(Option::is_none)
     }
 
-    /// The records that were written for readers of committed ones, by partition.
+    /// The number of records that a `read_committed` consumer must receive, by partition.
     pub fn written(&self) -> Vec<(i32, u64)> {
         let written = |slot: &Slot| match self.ledger {
             Some(_) => slot.numbering.committed(),
@@ -340,7 +331,8 @@ impl Worker {
             error_code => {
                 let error = ErrorCode(error_code);
                 self.interval().count_error(error.name(), u64::from(entry.batch.count));
-                // Behind a batch that failed, an idempotent producer's later ones are out of order until it is sent again.
+                // After a failed batch, an idempotent producer's later batches are out of order until it is
+                // retried.
                 let order = error_code == code::OUT_OF_ORDER_SEQUENCE_NUMBER && self.plan.producer.is_some();
                 if error.is_retriable() || order {
                     self.refresh.raise();
@@ -352,7 +344,7 @@ impl Worker {
         }
     }
 
-    /// The connection is gone: what was in flight on it must be sent again.
+    /// Retries the batches that were in flight on a lost connection.
     pub fn connection_lost(&self, sent: &[Sent]) {
         for entry in sent {
             self.interval().count_error(CONNECTION_LOST, u64::from(entry.batch.count));
@@ -361,7 +353,8 @@ impl Worker {
         self.refresh.raise();
     }
 
-    /// Gives each partition the lane that `choose` says, by position and number; one that gets another changes its connection.
+    /// Moves each partition to the sender that `choose` returns for its position and partition index. `None`
+    /// keeps the current sender.
     pub fn choose_lanes(&self, mut choose: impl FnMut(usize, i32) -> Option<usize>) {
         let (mut slots, mut places) = (self.slots.borrow_mut(), self.places.borrow_mut());
         for (position, (slot, place)) in slots.iter_mut().zip(places.iter_mut()).enumerate() {
@@ -372,7 +365,6 @@ impl Worker {
         }
     }
 
-    /// A connection had to be made again.
     pub fn count_reconnect(&self) {
         self.interval().reconnects += 1;
     }
@@ -394,7 +386,7 @@ impl Worker {
         slots[entry.slot].feed.give_up(&entry.batch);
         self.gave_up.set(self.gave_up.get() + u64::from(entry.batch.count));
         if self.plan.producer.is_some() {
-            // The sequence has a gap now: whatever follows would be refused.
+            // The sequence now has a gap, so the broker would reject all later batches.
             let partition = slots[entry.slot].partition;
             self.fail(BenchError::Failed(format!("idempotent produce to partition {partition}: {why}")));
         }
@@ -430,7 +422,8 @@ impl Worker {
         current.wire_bytes += entry.wire_bytes as u64;
     }
 
-    /// Records the latency of what was due at `intended_ns` and has completed at `now_ns`.
+    /// Records the latency of a record or transaction that was due at `intended_ns` and completed at
+    /// `now_ns`.
     #[inline]
     pub(super) fn record_latency(&self, interval: &mut Interval, intended_ns: u64, now_ns: u64) {
         let latency_ns = now_ns.saturating_sub(intended_ns);
@@ -445,12 +438,12 @@ impl Worker {
         self.interval().requests += 1;
     }
 
-    /// The interval in which an event counts that happens now.
+    /// Advances the timeline and returns the current interval.
     pub(super) fn interval(&self) -> RefMut<'_, Interval> {
         self.interval_at(self.clock.now_ns())
     }
 
-    /// Call it before an event changes the backlog.
+    /// Returns the interval that contains `now_ns`. Call it before an event changes the backlog.
     pub(super) fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
         self.roll(now_ns);
         self.timeline.current()
@@ -461,7 +454,8 @@ impl Worker {
         self.end_ns.get()
     }
 
-    /// The run may have been interrupted: then it ends earlier, and nothing waits for records that are not due any more. True if it has just been.
+    /// Shortens the schedule if the run was interrupted, so that batches do not linger for cancelled records.
+    /// Returns true if the end has changed.
     pub fn heed_interruption(&self) -> bool {
         let end_ns = self.timeline.end_ns();
         if end_ns == self.end_ns.replace(end_ns) {
@@ -472,12 +466,13 @@ impl Worker {
         true
     }
 
-    /// Hands over the seconds that are past at `now_ns`.
+    /// Publishes the intervals that have ended by `now_ns`.
     pub fn roll(&self, now_ns: u64) {
         self.timeline.roll_with_backlog(now_ns, |at_ns| self.backlog(at_ns));
     }
 
-    /// Hands over the last second, together with how long what was never answered has waited until `end_ns`.
+    /// Publishes the last interval, including the time that unacknowledged records have waited until
+    /// `end_ns`.
     pub fn finish(&self, end_ns: u64) {
         {
             let mut current = self.interval_at(end_ns);
@@ -502,7 +497,7 @@ impl Worker {
         }
     }
 
-    /// Records of the schedule (in a closed loop: records sent) that have neither completed nor been given up.
+    /// Scheduled records (in a closed loop, sent records) that have neither completed nor failed permanently.
     pub fn unfinished(&self) -> u64 {
         if let Some(ledger) = &self.ledger {
             return ledger.unfinished(&self.pace.get());
@@ -514,11 +509,11 @@ impl Worker {
             }
             Pace::Closed { .. } | Pace::Granted { .. } => slots.iter().map(|slot| slot.feed.taken()).sum(),
         };
-        // Of a run that was cut short, more may have been sent than was due at its end.
+        // After an interrupt, more records may have been sent than the shortened schedule contains.
         all.saturating_sub(self.completed.get() + self.gave_up.get())
     }
 
-    /// Records given up after an error.
+    /// Records that failed permanently.
     pub fn gave_up(&self) -> u64 {
         self.gave_up.get()
     }
@@ -528,12 +523,12 @@ impl Worker {
         self.last_completion_ns.get()
     }
 
-    /// Ends the run with an error, if it cannot go on.
+    /// Takes the fatal error, if any.
     pub fn take_fatal(&self) -> Option<BenchError> {
         self.fatal.take()
     }
 
-    /// Whether the run cannot go on.
+    /// Whether a fatal error has occurred.
     pub fn has_failed(&self) -> bool {
         self.fatal.borrow().is_some()
     }
@@ -543,12 +538,12 @@ impl Worker {
         self.fatal.borrow_mut().get_or_insert(error);
     }
 
-    /// Whether connections should end.
+    /// Whether the senders should exit.
     pub fn is_stopped(&self) -> bool {
         self.stopped.get()
     }
 
-    /// Lets connections end.
+    /// Makes the senders exit instead of reconnecting.
     pub fn stop(&self) {
         self.stopped.set(true);
     }

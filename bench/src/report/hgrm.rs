@@ -1,4 +1,5 @@
-//! HdrHistogram's percentile output, which plotters of HdrHistogram files read (`.hgrm`). Values are milliseconds.
+//! HdrHistogram's percentile output, which plotters of HdrHistogram files read (`.hgrm`). Values are
+//! milliseconds.
 
 use std::io::{self, Write};
 
@@ -34,7 +35,8 @@ pub fn write_hgrm(histogram: &Histogram<u64>, out: &mut impl Write) -> io::Resul
         histogram.max() as f64 / NANOS_PER_MS,
         histogram.len()
     )?;
-    // 2,048 sub-buckets are what three significant digits take; the buckets double from there to the highest value.
+    // Three significant digits require 2,048 sub-buckets. Each bucket doubles the range, up to the highest
+    // value.
     let buckets = (histogram.high() / histogram.low().max(1)).max(1).ilog2().saturating_sub(10) + 1;
     writeln!(out, "#[Buckets = {buckets:12}, SubBuckets     = {:12}]", 2048)
 }
@@ -51,7 +53,7 @@ mod tests {
             histogram.record(ms * 1_000_000).expect("in range");
         }
         let mut out = Vec::new();
-        write_hgrm(&histogram, &mut out).expect("a vector takes everything");
+        write_hgrm(&histogram, &mut out).expect("writing to a Vec succeeds");
         let text = String::from_utf8(out).expect("plain text");
         let rows: Vec<Vec<f64>> = text
             .lines()

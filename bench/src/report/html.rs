@@ -1,4 +1,4 @@
-//! The page with plots: one file of HTML with inline SVG and CSS, no script, no request to anywhere.
+//! The HTML report: one file with inline SVG and CSS, without scripts or external resources.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use crate::units;
 
 const STYLE: &str = include_str!("report.css");
 
-/// The whole page.
+/// Renders the complete HTML document.
 pub fn page(report: &Report) -> String {
     let mut out = String::new();
     let title = format!("bench {}", report.command);
@@ -38,7 +38,7 @@ pub fn page(report: &Report) -> String {
 
 fn charts(report: &Report) -> Vec<Chart<'static>> {
     let reading = report.end_to_end.as_deref();
-    // With the run's own consumers, each chart of throughput has a line for either side.
+    // With consumers, each throughput chart has one series for producers and one for consumers.
     let both = |value: fn(&Point) -> f64| match reading {
         None => vec![rate("completed", report, value)],
         Some(reading) => vec![rate("produced", report, value), rate("consumed", reading, value)],
@@ -101,7 +101,8 @@ fn line(name: &str, report: &Report, value: fn(&Point) -> f64) -> Series {
     }
 }
 
-/// A count per second. Leaves out short points at the end, in which one batch would be an enormous rate.
+/// A series of counts per second. Omits short intervals at the end, in which one batch would give an enormous
+/// rate.
 fn rate(name: &str, report: &Report, count: fn(&Point) -> f64) -> Series {
     let is_long_enough = |point: &&Point| point.seconds >= 0.5 || (point.second == 0 && point.seconds > 0.0);
     let points = report.points.iter().chain(&report.drain_points).filter(is_long_enough);
@@ -126,12 +127,12 @@ fn latency_over_time(title: &'static str, report: &Report) -> Chart<'static> {
         line("p99.9", report, |p| p.p999_ns as f64),
         line("max", report, |p| p.max_ns as f64),
     ];
-    // Seconds in which no latency was measured.
+    // Omit intervals without latency samples.
     series.iter_mut().for_each(|series| series.points.retain(|(_, nanos)| *nanos > 0.0));
     over_time(title, series, Scale::Log, nanos)
 }
 
-/// The whole distribution over 1/(1 - quantile), which shows the rare next to the common.
+/// Plots latency against 1/(1 - quantile), which stretches the tail of the distribution.
 fn percentiles(name: &str, histogram: &Histogram<u64>) -> Series {
     let points = histogram
         .iter_quantiles(10)

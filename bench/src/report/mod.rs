@@ -1,4 +1,5 @@
-//! What a run leaves behind: a live line, a table, JSON, HdrHistogram's text format and a page with plots.
+//! The outputs of a run: progress lines, a table, JSON, HdrHistogram's text format and an HTML page with
+//! charts.
 
 mod hgrm;
 mod html;
@@ -26,15 +27,15 @@ pub const INTERRUPTED: &str = "interrupted";
 /// The start of the remark on consumers that fell behind. `bench compare` repeats it.
 pub const CONSUMER_LAG: &str = "consumer lag";
 
-/// Where a run's results go besides the terminal.
+/// Options that select the output formats.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Output")]
 pub struct OutputArgs {
     /// Print the result as JSON instead of a table
     #[arg(long)]
     pub json: bool,
-    /// Write the latency distribution in HdrHistogram text format, in milliseconds. For a.hgrm, the end-to-end latency measured
-    /// by 'produce --consumers' is written to a.end-to-end.hgrm
+    /// Write the latency distribution in HdrHistogram text format, in milliseconds. For a.hgrm, the
+    /// end-to-end latency measured by 'produce --consumers' is written to a.end-to-end.hgrm
     #[arg(long, value_name = "FILE")]
     pub hgrm: Option<PathBuf>,
     /// Write a self-contained HTML report with charts
@@ -46,34 +47,28 @@ pub struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// The files that a run writes; `has_consumers` tells whether it has consumers of its own beside its producers.
+    /// The files that a run writes. `has_consumers` is true for `produce --consumers`.
     pub fn files(&self, has_consumers: bool) -> Vec<PathBuf> {
         let end_to_end = self.hgrm.as_deref().filter(|_| has_consumers).map(end_to_end_path);
         self.hgrm.iter().chain(&self.html).cloned().chain(end_to_end).collect()
     }
 }
 
-/// A latency distribution in a few numbers, nanoseconds.
+/// Summary statistics of a latency distribution.
 #[derive(Debug, Clone, Serialize)]
 pub struct Latency {
-    /// How many latencies.
+    /// The number of samples.
     pub count: u64,
-    /// Smallest.
     pub min_ns: u64,
     pub mean_ns: f64,
-    /// Standard deviation.
     pub stddev_ns: f64,
-    /// Median.
     pub p50_ns: u64,
-    /// 90th percentile.
     pub p90_ns: u64,
-    /// 99th percentile.
     pub p99_ns: u64,
     /// 99.9th percentile.
     pub p999_ns: u64,
     /// 99.99th percentile.
     pub p9999_ns: u64,
-    /// Largest.
     pub max_ns: u64,
 }
 
@@ -95,38 +90,36 @@ impl From<&Histogram<u64>> for Latency {
     }
 }
 
-/// What became of a run's transactions.
+/// The transaction statistics of a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Transactions {
     pub committed: u64,
-    /// Those that were aborted on purpose.
+    /// Deliberately aborted transactions.
     pub aborted: u64,
-    /// Both, per second.
+    /// Committed and aborted transactions per second.
     pub per_second: f64,
-    /// From the beginning of each until all its records were acknowledged.
+    /// Time from the start of a transaction until all its records are acknowledged.
     pub writing: Latency,
-    /// From the request to end it until that was answered.
+    /// Latency of the EndTxn request.
     pub ending: Latency,
 }
 
-/// What a share is a share of.
+/// The unit of a hardware limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShareKind {
-    /// Bytes per second: the more the better, at most all of it.
+    /// Throughput: higher is better, and the ideal ratio is 1.
     BytesPerSecond,
-    /// A time in ns: the less the better, at least once.
+    /// Latency: lower is better, and the ideal ratio is 1.
     Nanoseconds,
 }
 
-/// A result beside what the machine could do at best.
+/// A result relative to a hardware limit.
 #[derive(Debug, Clone, Serialize)]
 pub struct Share {
-    /// What was measured.
+    /// The name of the metric.
     pub what: &'static str,
-    /// In what unit, and which way is better.
     pub kind: ShareKind,
-    /// The run's figure.
     pub measured: f64,
     /// Identifies the limit in JSON output.
     pub limit_name: &'static str,
@@ -143,21 +136,22 @@ pub struct Share {
 pub struct Report {
     /// The command, `produce`, `consume` or `commits`.
     pub command: &'static str,
-    /// What is counted where it says records.
+    /// The unit of the record counts: `records` or `commits`.
     pub unit: &'static str,
     /// This program's version.
     pub version: &'static str,
-    /// When the run began, milliseconds since 1970.
+    /// The start of the run, in milliseconds since the Unix epoch.
     pub started_unix_ms: u64,
     /// The settings of the run by option name.
     pub settings: BTreeMap<&'static str, String>,
-    /// Seconds counted, from the end of the warm-up to the end of the schedule or the last completion, whichever is later.
+    /// Seconds counted, from the end of the warm-up to the end of the schedule or the last completion,
+    /// whichever is later.
     pub seconds: f64,
     /// The part of `seconds` after the end of the schedule.
     pub drain_seconds: f64,
-    /// Records per second that were asked for, if the run was an open loop.
+    /// The requested records per second of an open-loop run.
     pub target_rate: Option<f64>,
-    /// Whether the target rate was sustained. Absent without one, or if the run cannot tell.
+    /// Whether the target rate was sustained. `None` without a target rate, or if the run is inconclusive.
     pub sustained: Option<bool>,
     /// Records completed.
     pub records: u64,
@@ -169,7 +163,7 @@ pub struct Report {
     pub payload_bytes_per_second: f64,
     /// Bytes of record batches per second.
     pub wire_bytes_per_second: f64,
-    /// Requests answered per second.
+    /// Completed requests per second.
     pub requests_per_second: f64,
     /// Mean records in a batch.
     pub records_per_batch: f64,
@@ -177,9 +171,10 @@ pub struct Report {
     pub latency: Option<Latency>,
     /// The latency of ShareAcknowledge requests, in a share group.
     pub acknowledgement: Option<Latency>,
-    /// How transactions ended, if the run wrote in some.
+    /// Present with `--transactional`.
     pub transactions: Option<Transactions>,
-    /// How many of the latencies are lower bounds: the records were never answered, or refused for good.
+    /// The number of latencies that are lower bounds, because their records got no response or failed
+    /// permanently.
     pub latency_lower_bounds: u64,
     /// The largest backlog (records due and not acknowledged) at the end of a second.
     pub largest_backlog: u64,
@@ -189,34 +184,34 @@ pub struct Report {
     pub unfinished: u64,
     /// Errors by name, in records.
     pub errors: BTreeMap<String, u64>,
-    /// Records sent again.
+    /// Retried records.
     pub retried: u64,
-    /// Connections made again.
     pub reconnects: u64,
-    /// Anything a reader has to know to judge the figures.
+    /// Caveats for interpreting the results.
     pub remarks: Vec<String>,
-    /// Processor time between warm-up and end.
+    /// CPU time from the end of the warm-up to the end of the run.
     pub cpu: Option<CpuCosts>,
-    /// What was found wrong with what was read, if that was looked at.
+    /// Present if consumed records were verified.
     pub verification: Option<Verification>,
-    /// What the run's own consumers saw; latency there is from the intended time to the arrival at a consumer.
+    /// The report of the run's own consumers. Its latency is from the intended send time to the arrival at a
+    /// consumer.
     pub end_to_end: Option<Box<Report>>,
     /// The machine's limits, if they are known.
     pub limits: Option<Limits>,
-    /// The result against those limits.
+    /// The results relative to `limits`.
     pub shares: Vec<Share>,
-    /// Second by second, until the end of the schedule.
+    /// Per-second statistics until the end of the schedule.
     pub points: Vec<Point>,
-    /// Second by second, after the end of the schedule.
+    /// Per-second statistics after the end of the schedule.
     pub drain_points: Vec<Point>,
-    /// The whole distribution.
+    /// The full latency distribution.
     #[serde(skip)]
     pub histogram: Option<Histogram<u64>>,
 }
 
 impl Report {
-    /// Forms the report of what `collector` gathered in `seconds` after the warm-up. Shares, remarks and limits are the caller's
-    /// to add.
+    /// Builds a report from the totals that `collector` gathered in `seconds` after the warm-up. The caller
+    /// adds remarks and limits.
     pub fn new(
         command: &'static str,
         started_unix_ms: u64,
@@ -274,7 +269,7 @@ impl Report {
         self.largest_backlog = self.largest_backlog.max(records);
     }
 
-    /// Adds the limits and what part of them the run reached.
+    /// Adds the hardware limits and the ratios of the results to them.
     pub fn compare_with(&mut self, limits: Limits) {
         use ShareKind::{BytesPerSecond, Nanoseconds};
         let mut share = |what, kind, measured, (limit_name, limit_label), limit: f64| {
@@ -290,7 +285,7 @@ impl Report {
                 });
             }
         };
-        // Batches as they are sent: neither a socket nor a disk sees what was compressed.
+        // Use the wire size, because sockets and disks see only compressed batches.
         let throughput = self.wire_bytes_per_second;
         share(
             "throughput",
@@ -327,7 +322,7 @@ impl Report {
                 disk,
             );
         }
-        // What producers send is decrypted by the broker, what consumers get encrypted.
+        // The broker decrypts produced data and encrypts fetched data.
         if let Some(limit) = self.settings.get("cipher").and_then(|cipher| limits.tls_with(cipher)) {
             let names_and_limits = match self.command {
                 "produce" => [
@@ -343,7 +338,7 @@ impl Report {
                 share("throughput", BytesPerSecond, throughput, (name, name), limit);
             }
         }
-        // Latencies of a closed loop at full throughput say nothing about the way of a single record.
+        // The latency of a saturating closed loop is not comparable with that of a single record.
         let is_paced = self.target_rate.is_some() || self.command == "commits";
         if let (Some(latency), Some(write_ns), true) = (&self.latency, limits.journal_p50_ns(), is_paced) {
             let name = ("round trip + small write + sync", "round trip + small write + fsync");
@@ -371,9 +366,11 @@ impl Report {
         self.limits = Some(limits);
     }
 
-    /// An error if what was read is not what was written, if part of the load failed for good, or if nothing was measured.
+    /// Returns an error if verification failed, part of the workload failed permanently, or nothing was
+    /// measured.
     ///
-    /// A rate that was not sustained is a result, not a failure, as long as every record was written in the end.
+    /// A rate that was not sustained is a result, not a failure, as long as every record was written in the
+    /// end.
     pub fn verdict(&self) -> Result<(), BenchError> {
         let reports = [Some(self), self.end_to_end.as_deref()];
         let mut found = reports.into_iter().flatten().filter_map(|report| report.verification.as_ref());
@@ -383,13 +380,13 @@ impl Report {
         }
     }
 
-    /// What of the load failed for good, if anything did.
+    /// Describes why the workload failed, if it did.
     fn failure(&self) -> Option<String> {
         let names = || match self.errors.keys().map(String::as_str).collect::<Vec<_>>().join(", ") {
             names if names.is_empty() => String::new(),
             names => format!(" ({names})"),
         };
-        // A commit that is refused is not tried again; records are, and those that fail for good are unfinished.
+        // Rejected commits are not retried. Records are, and count as unfinished if they fail permanently.
         let refused: u64 = if self.command == "commits" { self.errors.values().sum() } else { 0 };
         let reading = self.end_to_end.as_deref();
         if self.unfinished > 0 {
@@ -411,7 +408,7 @@ impl Report {
         }
     }
 
-    /// Writes every output that was asked for.
+    /// Writes all requested outputs.
     pub fn emit(&self, output: &OutputArgs, stdout: &mut impl Write) -> Result<(), BenchError> {
         if let (Some(path), Some(histogram)) = (&output.hgrm, &self.histogram) {
             write_file(path, |file| write_hgrm(histogram, file))?;
@@ -432,7 +429,7 @@ impl Report {
     }
 }
 
-/// `a.hgrm` as `a.end-to-end.hgrm`.
+/// Maps `a.hgrm` to `a.end-to-end.hgrm`.
 fn end_to_end_path(path: &Path) -> PathBuf {
     match path.extension() {
         Some(extension) => path.with_extension(format!("end-to-end.{}", extension.to_string_lossy())),
@@ -452,19 +449,20 @@ fn write_file(
     attempt().map_err(|source| BenchError::Output { path: path.to_owned(), source })
 }
 
-/// The line that is printed every second while a run goes on.
+/// The format of the line that is printed every second during a run.
 #[derive(Debug, Clone, Copy)]
 pub struct LiveLine {
-    /// Whose line it is, if there are several.
+    /// A label that distinguishes producers from consumers, or empty.
     pub name: &'static str,
-    /// What is counted.
+    /// The unit of the counts, such as `rec`.
     pub unit: &'static str,
     /// Whether there are latencies to show.
     pub latency: bool,
 }
 
 impl LiveLine {
-    /// The line for one point. A part of a second shows counts, because one late batch would be an enormous rate.
+    /// Formats one point. A partial interval shows counts, because one late batch would give an enormous
+    /// rate.
     pub fn text(&self, point: &Point, errors: &BTreeMap<String, u64>) -> String {
         let phase = match point {
             Point { warmup: true, .. } => " warm-up",
@@ -481,7 +479,7 @@ impl LiveLine {
         } else {
             line += "/s";
         }
-        // The largest is 0 when nothing was measured.
+        // The maximum is 0 if no latency was recorded.
         if self.latency && point.max_ns > 0 {
             line += &format!(
                 "  p50 {:>8}  p99 {:>8}  p99.9 {:>8}  max {:>8}",
@@ -556,7 +554,7 @@ pub(crate) mod tests {
     fn json_holds_the_summary_and_the_time_line() {
         let mut out = Vec::new();
         let output = OutputArgs { json: true, hgrm: None, html: None, quiet: true };
-        sample().emit(&output, &mut out).expect("a vector takes everything");
+        sample().emit(&output, &mut out).expect("writing to a Vec succeeds");
         let json: serde_json::Value = serde_json::from_slice(&out).expect("valid JSON");
         assert_eq!(json["records"], 1001 + 1002 + 1003 + 1004);
         assert_eq!(json["seconds"], 4.0);
@@ -607,7 +605,7 @@ pub(crate) mod tests {
             "{text}"
         );
 
-        // In a closed loop the median is that of a full pipe.
+        // In a closed loop, the median is that of a saturated pipeline.
         let mut report = sample();
         report.target_rate = None;
         report.compare_with(Limits { ping_pong_p50_ns: 100_000, ..Limits::default() });
@@ -640,7 +638,7 @@ pub(crate) mod tests {
     #[test]
     fn the_verdict_is_that_of_the_runs_own_consumers_too() {
         let mut report = sample();
-        report.verdict().expect("nothing was looked at");
+        report.verdict().expect("no verification");
         let mut reading = sample();
         reading.verification = Some(Verification { lost: 3, ..Verification::default() });
         report.end_to_end = Some(Box::new(reading));
@@ -654,7 +652,7 @@ pub(crate) mod tests {
         let verdict = |report: &Report| report.verdict().map_err(|error| error.to_string());
         let mut report = sample();
         report.final_backlog = 1_000_000;
-        assert_eq!(verdict(&report), Ok(()), "not sustained, and errors that passed");
+        assert_eq!(verdict(&report), Ok(()), "not sustained, and transient errors");
 
         report.unfinished = 3;
         let error = verdict(&report).expect_err("unfinished");
@@ -675,7 +673,7 @@ pub(crate) mod tests {
         let mut report = Report { command: "commits", unit: "commits", ..sample() };
         assert!(
             verdict(&report)
-                .expect_err("refused")
+                .expect_err("rejected")
                 .contains("10 commits were rejected or got no response (NOT_LEADER")
         );
         report.errors.clear();

@@ -2,38 +2,33 @@
 
 use std::fmt::Write;
 
-/// How values are placed along an axis.
+/// The scale of an axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scale {
-    /// Proportional, from zero.
+    /// Starts at zero.
     Linear,
-    /// By decades.
+    /// Base 10, rounded to whole decades.
     Log,
 }
 
 /// One line of a chart.
 #[derive(Debug, Clone)]
 pub struct Series {
-    /// Its name in the legend.
+    /// The label in the legend.
     pub name: String,
     /// Points in ascending order of x.
     pub points: Vec<(f64, f64)>,
 }
 
 pub struct Chart<'a> {
-    /// Heading.
     pub title: &'a str,
-    /// What the x axis counts.
     pub x_label: &'a str,
-    /// The lines.
     pub series: Vec<Series>,
-    /// Scale of the y axis.
     pub y_scale: Scale,
-    /// Scale of the x axis.
     pub x_scale: Scale,
-    /// Text of a tick on the x axis.
+    /// Formats a tick label on the x axis.
     pub x_text: fn(f64) -> String,
-    /// Text of a tick on the y axis.
+    /// Formats a tick label on the y axis.
     pub y_text: fn(f64) -> String,
 }
 
@@ -44,7 +39,7 @@ const RIGHT: f64 = 32.0;
 const TOP: f64 = 30.0;
 const BOTTOM: f64 = 40.0;
 
-/// One axis: a range of values onto a range of pixels.
+/// Maps a range of values to a range of pixels.
 struct Axis {
     low: f64,
     high: f64,

@@ -1,4 +1,4 @@
-//! The table at the end of a run.
+//! The summary table that is printed at the end of a run.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use super::{Report, ShareKind, Transactions};
 use crate::cpu::CpuCost;
 use crate::units;
 
-/// The whole result as text for a terminal.
+/// Formats the report as text for a terminal.
 pub fn render(report: &Report) -> String {
     let mut out = String::new();
     rows(report, &mut out);

@@ -1,4 +1,4 @@
-//! The operator's command line.
+//! Entry point of `brokerctl`, the command-line tool for operators.
 
 use std::process::ExitCode;
 

@@ -31,7 +31,8 @@ impl Socket {
         Ok(Socket::Tls(Box::new(stream)))
     }
 
-    /// Waits until a read would not block, or the read timeout has passed. False: the peer has closed.
+    /// Waits until a read would not block or the read timeout expires. Returns false if the peer has closed
+    /// the connection.
     pub(crate) fn wait_for_data(&mut self) -> io::Result<bool> {
         match self {
             Socket::Plain(stream) => Ok(stream.peek(&mut [0])? > 0),

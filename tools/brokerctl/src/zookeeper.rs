@@ -15,45 +15,38 @@ use protocol::zookeeper::{
 
 use crate::socket::Socket;
 
-/// Longer frames of a server are not believed.
+/// Larger frames from a server are rejected as invalid.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 /// A server closes new connections during a leader election.
 const CONNECT_RETRIES: u32 = 15;
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
-/// Why something did not work.
+/// An error of the ZooKeeper client.
 #[derive(Debug, thiserror::Error)]
 pub enum ZookeeperError {
     /// No server could be reached.
     #[error("cannot connect to a ZooKeeper server at {address}: {source}")]
     Connect {
-        /// Where.
         address: String,
-        /// How.
         source: io::Error,
     },
-    /// The connection broke. What was under way may have happened.
+    /// The connection was lost. A request in flight may have been applied.
     #[error("lost the connection to {address}: {source}")]
     Connection {
-        /// Where.
         address: String,
-        /// How.
         source: io::Error,
     },
-    /// The server says something that cannot be read.
+    /// The response cannot be decoded.
     #[error("invalid response from {address}: {source}")]
     Protocol {
-        /// Where.
         address: String,
-        /// How.
         source: JuteError,
     },
-    /// The server refuses.
+    /// The server returned an error code, or authentication failed.
     #[error("{what}: {}", .code.name())]
     Refused {
-        /// What was asked for.
+        /// The path or operation that failed.
         what: String,
-        /// Why not.
         code: ErrorCode,
     },
 }
@@ -76,15 +69,16 @@ impl Zookeeper {
     /// Opens a session at `HOST:PORT`.
     ///
     /// # Errors
-    /// There is no such server.
+    /// Fails if the server is unreachable.
     pub fn connect(address: &str, timeout: Duration) -> Result<Self, ZookeeperError> {
         Self::connect_with(&Connector::default(), address, timeout)
     }
 
-    /// The same with TLS and SASL. A user name and a password are used for DIGEST-MD5.
+    /// Opens a session with the TLS and SASL settings of `connector`. A user name and password select
+    /// DIGEST-MD5.
     ///
     /// # Errors
-    /// There is no such server, or authentication fails.
+    /// Fails if the server is unreachable or authentication fails.
     pub fn connect_with(
         connector: &Connector,
         address: &str,
@@ -113,10 +107,10 @@ impl Zookeeper {
         }
     }
 
-    /// Takes the session up again over another connection, maybe to another server. The error is SESSION_EXPIRED if it is over.
+    /// Resumes the session over a new connection, possibly to another server.
     ///
     /// # Errors
-    /// There is no such server, or no such session.
+    /// Fails if the server is unreachable, or with SESSION_EXPIRED if the session has ended.
     pub fn reconnect(&self, address: &str) -> Result<Self, ZookeeperError> {
         let known = ConnectRequest {
             last_zxid_seen: self.last_zxid,
@@ -205,12 +199,11 @@ impl Zookeeper {
         }
     }
 
-    /// The session's id.
     pub fn session(&self) -> i64 {
         self.session
     }
 
-    /// The timeout that the server has granted.
+    /// The negotiated session timeout.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -251,10 +244,11 @@ impl Zookeeper {
         }
     }
 
-    /// Asks, and looks at the answer. Events that come before it are kept for [`Zookeeper::event`].
+    /// Sends a request and passes its reply to `on_reply`. Watch events that arrive first are queued for
+    /// [`Zookeeper::next_event`].
     ///
     /// # Errors
-    /// The server refuses, or the connection broke.
+    /// Fails if the server rejects the request or the connection is lost.
     pub fn ask<R>(
         &mut self,
         request: &Request<'_>,
@@ -296,10 +290,10 @@ impl Zookeeper {
         Ok(())
     }
 
-    /// The next event; none if there is none within `patience`. The session is kept alive meanwhile.
+    /// Waits up to `timeout` for the next watch event, and sends pings to keep the session alive.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails if the connection is lost.
     pub fn event(&mut self, patience: Duration) -> Result<Option<(EventKind, String)>, ZookeeperError> {
         let began = Instant::now();
         loop {
@@ -310,7 +304,7 @@ impl Zookeeper {
             if left.is_zero() {
                 return Ok(None);
             }
-            // Nobody reads half a frame here: it is looked whether something is there, and read with the usual patience.
+            // Only the peek uses the short timeout, so that it cannot expire in the middle of a frame.
             let wait = left.min(self.timeout / 3).max(Duration::from_millis(1));
             self.stream.tcp().set_read_timeout(Some(wait)).map_err(|source| self.broken(source))?;
             let there = self.stream.wait_for_data();
@@ -336,13 +330,13 @@ impl Zookeeper {
     /// Ends the session.
     ///
     /// # Errors
-    /// The connection broke; the session ends by its timeout.
+    /// Fails if the connection is lost. The session then expires after its timeout.
     pub fn close(mut self) -> Result<(), ZookeeperError> {
         self.ask(&Request::Close, |_| ())
     }
 }
 
-/// What a request is about, for the message of a refusal.
+/// Describes a request for an error message.
 fn what_of(request: &Request<'_>) -> String {
     match request {
         Request::Auth { scheme, .. } => format!("authentication with scheme {scheme}"),

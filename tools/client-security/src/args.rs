@@ -1,4 +1,4 @@
-//! The options by which programs are told where the brokers are and how to connect.
+//! Command-line options that select the bootstrap servers and the connection settings.
 
 use std::path::PathBuf;
 
@@ -9,17 +9,17 @@ use crate::connector::Connector;
 use crate::profiles::{FILE_VARIABLE, Profile, Profiles, Variables};
 use crate::settings::{Settings, SettingsError};
 
-/// Where a broker listens that was started without any setting.
+/// The listener of a broker with default settings.
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 const BOOTSTRAP_VARIABLE: &str = "BOOTSTRAP_SERVERS";
 const COMMAND_CONFIG_VARIABLE: &str = "BROKERCTL_COMMAND_CONFIG";
 const PROFILE_VARIABLE: &str = "BROKERCTL_PROFILE";
 
-/// Which cluster, and how to connect to it.
+/// Options that select a cluster and its connection settings.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConnectArgs {
-    /// Bootstrap servers as comma-separated host:port pairs; the port defaults to 9092 [env: BOOTSTRAP_SERVERS]
-    /// [default: from the profile or --command-config, otherwise 127.0.0.1:9092]
+    /// Bootstrap servers as comma-separated host:port pairs; the port defaults to 9092 [env:
+    /// BOOTSTRAP_SERVERS] [default: from the profile or --command-config, otherwise 127.0.0.1:9092]
     #[arg(long, short, global = true, value_delimiter = ',', value_parser = parse_bootstrap)]
     pub bootstrap: Option<Vec<String>>,
     /// Client properties file in Kafka's format, with security.protocol, sasl.jaas.config and so on
@@ -32,22 +32,22 @@ pub struct ConnectArgs {
     pub profile: Option<String>,
 }
 
-/// A cluster, and how to connect to it.
+/// The resolved bootstrap servers and connection settings of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
-    /// Brokers to start from, `host:port` each.
+    /// Bootstrap servers as `host:port`.
     pub bootstrap: Vec<String>,
-    /// How to connect.
     pub connector: Connector,
-    /// The profile in use, if it was not named for this command and decides where that goes.
+    /// The name of the current profile, if it was applied because no option or environment variable selects a
+    /// cluster.
     pub profile_in_use: Option<String>,
 }
 
 impl ConnectArgs {
-    /// What the options, the environment and the files that they name say.
+    /// Resolves the cluster from the options, the environment and the files that they name.
     ///
     /// # Errors
-    /// A file or an address cannot be used.
+    /// Fails if a file or an address is invalid.
     pub fn cluster(&self) -> Result<Cluster, SettingsError> {
         self.cluster_with(&|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     }
@@ -66,7 +66,8 @@ impl ConnectArgs {
             None => said.bootstrap.as_deref().map(addresses).transpose()?,
         };
         let file = self.command_config.clone().or(said.command_config);
-        // The profile in use is for who says nothing else: nobody's password goes to a cluster that was named in another way.
+        // The current profile applies only if nothing else is specified, so that its password is never sent
+        // to another cluster.
         let mut in_use = (None, Profile::default());
         if named.is_none() && bootstrap.is_none() && file.is_none() {
             in_use = profile_in_use(variable)?;
@@ -93,7 +94,7 @@ pub fn exit_with_usage(error: &clap::Error) -> ! {
 }
 
 fn profile_in_use(variable: Variables<'_>) -> Result<(Option<String>, Profile), SettingsError> {
-    // Without a home folder there are no profiles, and that is no mistake of who wants none.
+    // Without a home directory there are no profiles. That is not an error, because none was requested.
     if ["HOME", "XDG_CONFIG_HOME", FILE_VARIABLE].iter().all(|name| variable(name).is_none()) {
         return Ok((None, Profile::default()));
     }
@@ -104,10 +105,10 @@ fn profile_in_use(variable: Variables<'_>) -> Result<(Option<String>, Profile), 
     }
 }
 
-/// Reads one bootstrap address. As in Kafka's tools, `:9092` is a port of this machine.
+/// Parses one bootstrap address. As in Kafka's tools, `:9092` means localhost.
 ///
 /// # Errors
-/// It is not an address.
+/// Fails if `text` is not a valid address.
 pub fn parse_bootstrap(text: &str) -> Result<String, String> {
     match text.trim().rsplit_once(':') {
         Some((start, port))
@@ -129,7 +130,8 @@ mod tests {
 
     use super::*;
 
-    /// What is found with these options and variables.
+    /// Resolves these options and environment variables, and formats the result as
+    /// `user@bootstrap (profile)`.
     fn found(options: [&str; 3], variables: &[(&str, &str)]) -> String {
         let [bootstrap, command_config, profile] =
             options.map(|text| Some(text).filter(|text| !text.is_empty()));
@@ -154,7 +156,7 @@ mod tests {
 
     #[test]
     fn options_beat_a_named_profile_and_that_beats_the_environment_and_that_the_profile_in_use() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let properties = |user: &str, more: &str| {
             let path = folder.path().join(format!("{user}.properties"));
             let text = format!(
@@ -168,7 +170,7 @@ mod tests {
         let text = "current='used'\n[used]\nbootstrap_server='used:1'\ncommand_config='bob.properties'\n\
                     [staging]\nbootstrap_server='staging:1'\ncommand_config='alice.properties'\n";
         fs::write(&profiles, text).expect("writable");
-        let profiles = (FILE_VARIABLE, profiles.to_str().expect("a name"));
+        let profiles = (FILE_VARIABLE, profiles.to_str().expect("UTF-8 path"));
         let (addresses, config) = ((BOOTSTRAP_VARIABLE, "set:1"), (COMMAND_CONFIG_VARIABLE, bob.as_str()));
         let named = (PROFILE_VARIABLE, "staging");
 

@@ -1,4 +1,4 @@
-//! What all connections of a program have in common.
+//! The security settings that all connections of a program share.
 
 use std::io;
 use std::sync::Arc;
@@ -9,28 +9,27 @@ use rustls::pki_types::ServerName;
 use crate::settings::{ClientSecurity, SettingsError};
 use crate::tls;
 
-/// How all connections of a client are made.
+/// A client's security settings, and the TLS configuration built from them.
 #[derive(Debug, Clone, Default)]
 pub struct Connector {
-    /// Who the client is.
     pub security: ClientSecurity,
     tls: Option<Arc<ClientConfig>>,
 }
 
 impl Connector {
-    /// A connector for these settings.
+    /// Builds the TLS configuration, if `security` enables TLS.
     ///
     /// # Errors
-    /// A certificate or key cannot be used.
+    /// Fails if a certificate or key is invalid.
     pub fn new(security: ClientSecurity) -> Result<Connector, SettingsError> {
         let tls = security.tls.as_ref().map(tls::client_config).transpose()?;
         Ok(Connector { security, tls })
     }
 
-    /// What a TLS session with the broker at `host:port` is made of; none if nothing is encrypted.
+    /// Returns the TLS configuration and server name for the broker at `host:port`, or `None` without TLS.
     ///
     /// # Errors
-    /// The host has a name that no certificate can have.
+    /// Fails if the host is not a valid TLS server name.
     pub fn tls_with(&self, address: &str) -> io::Result<Option<(Arc<ClientConfig>, ServerName<'static>)>> {
         let Some(config) = &self.tls else { return Ok(None) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -39,7 +38,7 @@ impl Connector {
         Ok(Some((Arc::clone(config), name)))
     }
 
-    /// The protocol by Kafka's name (`security.protocol`).
+    /// The value of Kafka's `security.protocol`.
     pub fn protocol(&self) -> &'static str {
         match (&self.security.tls, &self.security.credentials) {
             (None, None) => "PLAINTEXT",

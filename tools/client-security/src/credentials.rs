@@ -60,7 +60,8 @@ pub(crate) fn read(all: &Properties) -> Result<Credentials, SettingsError> {
     Ok(credentials)
 }
 
-/// That of `sasl.jaas.config`, or else of the section `KafkaClient` in the file that `KAFKA_OPTS` names.
+/// Returns the login module of `sasl.jaas.config`, or else of the section `KafkaClient` in the JAAS file that
+/// `KAFKA_OPTS` names.
 fn login_module(all: &Properties) -> Result<LoginModule, SettingsError> {
     let file = all
         .jvm

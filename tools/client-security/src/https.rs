@@ -1,4 +1,5 @@
-//! An HTTP client that verifies servers as brokers are verified. The library's own TLS takes no custom verifier.
+//! An HTTP client that verifies servers as brokers are verified. The library's own TLS takes no custom
+//! verifier.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -9,20 +9,21 @@ use crate::settings::{Secret, SettingsError, Tls};
 const TRUSTSTORE: &str = "javax.net.ssl.trustStore";
 const KRB5_CONF: &str = "java.security.krb5.conf";
 
-/// JVM options.
+/// A JVM command line with `-Dname=value` system properties.
 #[derive(Clone, Default)]
 pub struct JvmOptions(pub(crate) String);
 
 impl JvmOptions {
-    /// Those of `KAFKA_OPTS`.
+    /// Reads `KAFKA_OPTS`.
     pub fn from_environment() -> JvmOptions {
         JvmOptions(std::env::var("KAFKA_OPTS").unwrap_or_default())
     }
 
-    /// Makes the Kerberos library read the `krb5.conf` that the options name. Call it before the program starts a thread.
+    /// Makes the Kerberos library read the `krb5.conf` that the options name. Call it before the program
+    /// starts a thread.
     ///
     /// # Errors
-    /// The file cannot be read, or it is too late.
+    /// Fails if the file cannot be read, or if the program has already started a thread.
     pub fn apply_krb5_conf(&self) -> Result<(), SettingsError> {
         let Some(file) = self.file(KRB5_CONF)? else { return Ok(()) };
         kafka_kerberos::set_config_file(file)

@@ -1,8 +1,10 @@
-//! Client connection settings: TLS and SASL credentials. They use the names of Kafka's `client.properties`, and some of librdkafka's.
+//! Client connection settings: TLS and SASL credentials. They use the names of Kafka's `client.properties`,
+//! and some of librdkafka's.
 //!
 //! - [`args`]: command-line options;
 //! - [`profiles`]: saved connection profiles;
-//! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`, `unsecured`: its SASL settings;
+//! - [`settings`]: parsing a properties file into [`ClientSecurity`]; `credentials`, `oauth`, `unsecured`:
+//!   its SASL settings;
 //! - `jvm`: the settings in `KAFKA_OPTS`;
 //! - [`connector`]: the settings that all connections of a program share;
 //! - [`rest`]: requests to another schema registry;

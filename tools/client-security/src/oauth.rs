@@ -1,4 +1,5 @@
-//! The token for OAUTHBEARER: from a file, or from an identity provider by the client credentials grant (KIP-768).
+//! The token for OAUTHBEARER: from a file, or from an identity provider by the client credentials grant
+//! (KIP-768).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -21,7 +22,7 @@ const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
-/// Fails if there is no first token.
+/// Creates a token source that renews its token. Fails if the initial token cannot be obtained.
 pub(crate) fn source(all: Properties, module: LoginModule) -> Result<BearerSource, SettingsError> {
     if all.get(&[TOKEN_URL]).is_none()
         && let Some(login) = UnsecuredLogin::of(&module)?

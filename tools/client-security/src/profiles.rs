@@ -1,4 +1,4 @@
-//! Connections that are written down once, by name.
+//! Named connection profiles, stored in a TOML file.
 //!
 //! ```toml
 //! current = "staging"
@@ -8,7 +8,7 @@
 //! command_config = "staging.properties"
 //! ```
 //!
-//! What people have written around them stays when a profile is changed.
+//! Changing a profile preserves the comments and formatting of the file.
 
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,46 +20,46 @@ use toml_edit::{DocumentMut, Item, Table, value};
 
 use crate::settings::SettingsError;
 
-/// Names the file, if it is not the usual one.
+/// The environment variable that overrides the path of the profiles file.
 pub const FILE_VARIABLE: &str = "BROKERCTL_PROFILES";
-/// The key that names the profile in use; no profile has this name.
+/// The key that names the current profile. It is not a valid profile name.
 const CURRENT: &str = "current";
 
-/// Looks a variable of the environment up.
+/// Looks up an environment variable.
 pub type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The profiles of a file.
+/// A parsed profiles file.
 #[derive(Debug, Clone)]
 pub struct Profiles {
     file: PathBuf,
     document: DocumentMut,
-    /// Where `NAME.properties` is a profile, too.
+    /// A directory in which each `NAME.properties` file is also a profile.
     folder: Option<PathBuf>,
     home: Option<PathBuf>,
 }
 
-/// One of them.
+/// The connection settings of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Profile {
-    /// Brokers to start from, separated by commas.
+    /// Comma-separated bootstrap servers.
     pub bootstrap: Option<String>,
-    /// The file that says how to connect.
+    /// Path of the client properties file.
     pub command_config: Option<PathBuf>,
 }
 
 impl Profiles {
-    /// Reads the file of this user; one that is not there has no profiles.
+    /// Loads the user's profiles file. A missing file counts as empty.
     ///
     /// # Errors
-    /// The file cannot be understood, or there is no place for one.
+    /// Fails if the file cannot be read or parsed, or its location cannot be determined.
     pub fn of_user() -> Result<Profiles, SettingsError> {
         Self::find(&|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     }
 
-    /// The same in another environment.
+    /// Loads the profiles file, using `env` to locate it.
     ///
     /// # Errors
-    /// See [`Profiles::of_user`].
+    /// See [`Profiles::load`].
     pub fn find(variable: Variables<'_>) -> Result<Profiles, SettingsError> {
         let home = variable("HOME").map(PathBuf::from);
         let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -82,7 +82,7 @@ impl Profiles {
         Ok(Profiles { file, document, folder: folder.map(|folder| folder.join("brokerctl")), home })
     }
 
-    /// Where they are written down.
+    /// The path of the profiles file.
     pub fn file(&self) -> &Path {
         &self.file
     }
@@ -107,10 +107,10 @@ impl Profiles {
         names
     }
 
-    /// The profile of this name.
+    /// Looks up a profile in the profiles file, then among the properties files.
     ///
     /// # Errors
-    /// There is none, or it has something that no profile has.
+    /// Fails if the profile does not exist or has an invalid setting.
     pub fn get(&self, name: &str) -> Result<Profile, SettingsError> {
         let wrong = |problem: String| SettingsError(format!("{}: {problem}", self.file.display()));
         let Some(table) = self.document.get(name).and_then(Item::as_table_like) else {
@@ -140,7 +140,8 @@ impl Profiles {
         Ok(profile)
     }
 
-    /// Where a file is that a profile names: `~` is the home folder, and others are looked for beside the profiles.
+    /// Resolves a path in a profile: `~` is the home directory, and relative paths start at the directory of
+    /// the profiles file.
     fn path(&self, text: &str) -> PathBuf {
         match (text.strip_prefix("~/"), &self.home) {
             (Some(rest), Some(home)) => home.join(rest),
@@ -148,28 +149,28 @@ impl Profiles {
         }
     }
 
-    /// The name of the profile in use.
+    /// The name of the current profile.
     pub fn current(&self) -> Option<&str> {
         self.document.get(CURRENT)?.as_str().filter(|name| !name.is_empty())
     }
 
-    /// Uses this profile, or none, from now on.
+    /// Sets or clears the current profile.
     ///
     /// # Errors
-    /// There is no such profile.
+    /// Fails if the profile does not exist or is invalid.
     pub fn set_current(&mut self, name: Option<&str>) -> Result<(), SettingsError> {
         name.map(|name| self.get(name)).transpose()?;
-        // The key stays: comments in front of it would go with it.
+        // Keep the key, because removing it would also remove the comments above it.
         if name.is_some() || self.current().is_some() {
             self.document[CURRENT] = value(name.unwrap_or_default());
         }
         Ok(())
     }
 
-    /// Makes a profile, or changes what is given of one.
+    /// Creates a profile, or updates the fields that are set in `profile`.
     ///
     /// # Errors
-    /// It cannot have this name.
+    /// Fails if the name is empty, reserved, or used by a key that is not a table.
     pub fn set(&mut self, name: &str, profile: &Profile) -> Result<(), SettingsError> {
         if name.trim().is_empty() || name == CURRENT {
             return Err(SettingsError(format!("invalid profile name '{name}'")));
@@ -190,7 +191,7 @@ impl Profiles {
         Ok(())
     }
 
-    /// Removes a profile; false if the file has none of this name.
+    /// Removes a profile. Returns false if it is not in the file.
     pub fn remove(&mut self, name: &str) -> bool {
         let is_there = self.document.get(name).is_some_and(Item::is_table_like);
         if is_there && self.current() == Some(name) {
@@ -199,12 +200,12 @@ impl Profiles {
         is_there && self.document.remove(name).is_some()
     }
 
-    /// Writes the file, whole or not at all, and readable only by its owner.
+    /// Replaces the file atomically. Only its owner can read it.
     ///
     /// # Errors
-    /// The folder or the file cannot be written.
+    /// Fails if the directory or the file is not writable.
     pub fn save(&self) -> io::Result<()> {
-        // Where it is a link, that stays.
+        // Write to the target of a symbolic link instead of replacing the link.
         let file = self.file.canonicalize().unwrap_or_else(|_| self.file.clone());
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         std::fs::create_dir_all(folder)?;
@@ -222,7 +223,7 @@ impl Profiles {
     }
 }
 
-/// A text, or several as a list.
+/// Returns a string, or an array of strings joined with commas.
 fn text_of(item: &Item) -> Option<String> {
     match item.as_array() {
         Some(list) => {
@@ -245,20 +246,20 @@ mod tests {
 
     #[test]
     fn a_file_is_read_as_editors_save_it() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let file = folder.path().join(".config/broker/profiles.toml");
-        fs::create_dir_all(file.parent().expect("a folder")).expect("writable");
+        fs::create_dir_all(file.parent().expect("has a parent")).expect("writable");
         let text = "current = \"staging\"\r\n\r\n[staging]\r\nbootstrap_server = \"a:1,b:2\"\r\ncommand_config = \"~/s.properties\"\r\n\
                     [ production ]\r\nbootstrap-servers = [\"c:1\", \"d:2\"]\r\ncommand_config = \"p.properties\"\r\n";
         for bytes in [text.as_bytes().to_vec(), [b"\xEF\xBB\xBF", text.as_bytes()].concat()] {
             fs::write(&file, bytes).expect("writable");
-            let profiles = profiles(folder.path()).expect("it is sound");
+            let profiles = profiles(folder.path()).expect("valid");
             assert_eq!(profiles.current(), Some("staging"));
             assert_eq!(profiles.names(), ["production", "staging"]);
-            let staging = profiles.get("staging").expect("there");
+            let staging = profiles.get("staging").expect("exists");
             assert_eq!(staging.bootstrap.as_deref(), Some("a:1,b:2"));
             assert_eq!(staging.command_config, Some(folder.path().join("s.properties")));
-            let production = profiles.get("production").expect("there");
+            let production = profiles.get("production").expect("exists");
             assert_eq!(production.bootstrap.as_deref(), Some("c:1,d:2"));
             assert_eq!(production.command_config, Some(file.with_file_name("p.properties")));
         }
@@ -266,9 +267,9 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_named_with_its_place() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let file = folder.path().join(".config/broker/profiles.toml");
-        fs::create_dir_all(file.parent().expect("a folder")).expect("writable");
+        fs::create_dir_all(file.parent().expect("has a parent")).expect("writable");
         for (text, told) in [
             ("[a]\npassword = \"x\"", "profile 'a': unknown setting password"),
             ("[a]\nbootstrap_server = 9092", "profile 'a': bootstrap_server must be a string"),
@@ -285,36 +286,36 @@ mod tests {
 
     #[test]
     fn changes_leave_the_rest_of_the_file_as_it_is() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let mut profiles_now = profiles(folder.path()).expect("no file, no profiles");
         let at = |address: &str| Profile { bootstrap: Some(address.to_owned()), ..Profile::default() };
-        profiles_now.set("one", &at("a:1")).expect("a name");
-        profiles_now.set("with a space", &at("b:1")).expect("a name");
+        profiles_now.set("one", &at("a:1")).expect("valid name");
+        profiles_now.set("with a space", &at("b:1")).expect("valid name");
         assert!(profiles_now.set("current", &at("c:1")).is_err());
-        profiles_now.set_current(Some("one")).expect("it is there");
+        profiles_now.set_current(Some("one")).expect("exists");
         assert!(profiles_now.set_current(Some("two")).is_err());
         profiles_now.save().expect("writable");
         let file = profiles_now.file().to_owned();
         let text = fs::read_to_string(&file).expect("written");
         fs::write(&file, format!("# mine\n{text}# the end\n")).expect("writable");
 
-        let mut profiles_now = profiles(folder.path()).expect("sound");
+        let mut profiles_now = profiles(folder.path()).expect("valid");
         assert_eq!((profiles_now.current(), profiles_now.get("with a space")), (Some("one"), Ok(at("b:1"))));
         assert!(profiles_now.remove("one") && !profiles_now.remove("one"));
         profiles_now.save().expect("writable");
         let text = fs::read_to_string(&file).expect("written");
         assert_eq!(text.matches('#').count(), 2, "{text}");
-        assert_eq!((profiles(folder.path()).expect("sound").current(), text.contains("a:1")), (None, false));
+        assert_eq!((profiles(folder.path()).expect("valid").current(), text.contains("a:1")), (None, false));
     }
 
     #[test]
     fn a_properties_file_is_a_profile_by_its_name() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let file = folder.path().join(".config/brokerctl/old.properties");
-        fs::create_dir_all(file.parent().expect("a folder")).expect("writable");
+        fs::create_dir_all(file.parent().expect("has a parent")).expect("writable");
         fs::write(&file, "").expect("writable");
         let profiles = profiles(folder.path()).expect("no file, no profiles");
         assert_eq!(profiles.names(), ["old"]);
-        assert_eq!(profiles.get("old").expect("there").command_config, Some(file));
+        assert_eq!(profiles.get("old").expect("exists").command_config, Some(file));
     }
 }

@@ -11,7 +11,7 @@ use crate::{https, tls};
 
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 
-/// A service at a base URL.
+/// A client for the service at a base URL.
 pub struct RestClient {
     agent: Agent,
     url: String,
@@ -38,7 +38,7 @@ impl RestClient {
         })
     }
 
-    /// The status and the body of the response.
+    /// Sends a request, and returns the status and the body of the response.
     pub fn call(&self, method: &str, target: &str, body: &[u8]) -> Result<(u16, Vec<u8>), ureq::Error> {
         let mut request = Request::builder().method(method).uri(format!("{}{target}", self.url));
         if let Some(authorization) = &self.authorization {

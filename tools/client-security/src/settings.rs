@@ -1,4 +1,4 @@
-//! From `client.properties` to what a connection needs.
+//! Parses `client.properties` into TLS and SASL settings.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -54,40 +54,39 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// What a file of settings says.
+/// The parsed contents of a client properties file.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// `bootstrap.servers`, if it is there.
+    /// `bootstrap.servers`
     pub bootstrap: Option<String>,
-    /// How to connect.
     pub security: ClientSecurity,
 }
 
-/// How to connect. Nothing is encrypted, and nobody says who he is, unless something is set.
+/// TLS and SASL settings. The default is an unauthenticated plaintext connection.
 #[derive(Debug, Clone, Default)]
 pub struct ClientSecurity {
-    /// With TLS if there is something.
+    /// `None` disables TLS.
     pub tls: Option<Tls>,
-    /// Who the client is, if it says so by SASL.
+    /// `None` disables SASL.
     pub credentials: Option<Credentials>,
 }
 
-/// What is checked of a broker, and shown to it.
+/// Settings for the verification of brokers and for the client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// A truststore with the authorities of brokers; none: those that this machine trusts.
+    /// The truststore with the brokers' CAs. Defaults to the system CA bundle.
     pub authorities: Option<PathBuf>,
     /// A keystore with the client's own certificate.
     pub certificate: Option<PathBuf>,
-    /// A PEM file with its key; none: it is in that of the certificate.
+    /// A PEM file with the private key. By default, the key is read from the keystore.
     pub key: Option<PathBuf>,
-    /// Whether the broker has to have the name that the client connects to.
+    /// Whether the broker's certificate must match its host name.
     pub checks_name: bool,
-    /// The CAs of brokers as PEM text. A file of them takes precedence.
+    /// The brokers' CAs as PEM text. A truststore file takes precedence.
     pub inline_authorities: Option<String>,
     /// The client's certificate chain as PEM text. A file takes precedence.
     pub inline_certificate: Option<String>,
-    /// Its key as PEM text.
+    /// The client's private key as PEM text.
     pub inline_key: Option<Secret>,
     /// `ssl.keystore.password`
     pub keystore_password: Option<Secret>,
@@ -97,9 +96,9 @@ pub struct Tls {
     pub truststore_password: Option<Secret>,
     /// A PEM file with CRLs.
     pub crls: Option<PathBuf>,
-    /// `ssl.enabled.protocols`; none: all that are supported.
+    /// `ssl.enabled.protocols`; `None` enables all supported versions.
     pub protocols: Option<String>,
-    /// `ssl.cipher.suites`; none: all that are supported.
+    /// `ssl.cipher.suites`; `None` enables all supported suites.
     pub cipher_suites: Option<String>,
 }
 
@@ -123,7 +122,7 @@ impl Default for Tls {
     }
 }
 
-/// Why a file of settings cannot be used. It names settings, and never their values where these may be secret.
+/// An invalid configuration. The message names the setting, but never a value that may be secret.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SettingsError(pub String);
 
@@ -136,10 +135,10 @@ impl std::fmt::Display for SettingsError {
 impl std::error::Error for SettingsError {}
 
 impl Settings {
-    /// Reads a file.
+    /// Reads a client properties file.
     ///
     /// # Errors
-    /// It cannot be read, or a setting in it cannot be used.
+    /// Fails if the file cannot be read or has an invalid setting.
     pub fn read(file: &Path) -> Result<Settings, SettingsError> {
         let wrong = |error: String| SettingsError(format!("{}: {error}", file.display()));
         let bytes = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
@@ -147,10 +146,11 @@ impl Settings {
         all.and_then(|all| Self::of(&all)).map_err(|error| wrong(error.0))
     }
 
-    /// Reads the text of a file. Settings that have nothing to do with connections are of no interest: people use one file for everything.
+    /// Parses the contents of a properties file. Settings unrelated to connections are ignored, because tools
+    /// often share one file.
     ///
     /// # Errors
-    /// A setting cannot be used.
+    /// Fails if a setting is invalid.
     pub fn parse(bytes: &[u8]) -> Result<Settings, SettingsError> {
         Self::of(&Properties::parse(bytes, Path::new(""), JvmOptions::from_environment())?)
     }
@@ -202,7 +202,8 @@ impl Settings {
     }
 }
 
-/// The Java client ignores the scheme in `SASL_SSL://host:9093`. One that promises more security than is configured stays, and is rejected.
+/// The Java client ignores the scheme in `SASL_SSL://host:9093`. A scheme that implies more security than is
+/// configured is kept, so that the address is rejected.
 fn without_schemes(list: &str, has_tls: bool, has_sasl: bool) -> String {
     let is_met =
         |scheme: String| (has_tls || !scheme.contains("SSL")) && (has_sasl || !scheme.contains("SASL"));
@@ -213,7 +214,8 @@ fn without_schemes(list: &str, has_tls: bool, has_sasl: bool) -> String {
     addresses.collect::<Vec<_>>().join(",")
 }
 
-/// Kafka's tools look for `ca.pem` in the folder where they are started; if it is not there, it may be beside the file that names it.
+/// Resolves `path` against the working directory, as Kafka's tools do, and falls back to the directory of
+/// `file`.
 pub(crate) fn find_beside(file: &Path, path: &str) -> String {
     let beside = file.parent().map(|folder| folder.join(path));
     let beside = beside.filter(|beside| !Path::new(path).exists() && beside.exists());
@@ -328,7 +330,7 @@ mod tests {
         let security = Settings::read(&at("client.properties")).unwrap().security;
         let tls = security.tls.unwrap();
         assert_eq!(tls.authorities, Some(at("ca-of-this-test.pem")));
-        assert_eq!(tls.key, Some(PathBuf::from("missing.key")), "the name that people know is in the error");
+        assert_eq!(tls.key, Some(PathBuf::from("missing.key")), "errors must show the configured path");
         assert_eq!(
             security.credentials.unwrap().bearer.unwrap()(),
             b"n,,\x01auth=Bearer abc.def.g\x01cluster=a\x01\x01"

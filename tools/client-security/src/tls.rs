@@ -1,4 +1,4 @@
-//! What a client agrees on with brokers.
+//! The rustls client configuration and the verification of broker certificates.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, GeneralName, X509
 
 use crate::settings::{Secret, SettingsError, Tls};
 
-/// Where systems keep the authorities that they trust.
+/// Locations of the system CA bundle on common distributions.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -29,10 +29,10 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/ca-bundle.pem",
 ];
 
-/// What all connections of a client share.
+/// Builds the TLS configuration that all connections of a client share.
 ///
 /// # Errors
-/// A file cannot be read, or has nothing of use.
+/// Fails if a setting is invalid, or a file is unreadable or has no usable certificate or key.
 pub fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, SettingsError> {
     let provider = ciphers::provider_of(tls.cipher_suites.as_deref());
     let provider = Arc::new(provider.map_err(|error| SettingsError(format!("ssl.cipher.suites {error}")))?);
@@ -65,7 +65,7 @@ fn system_truststore() -> Option<&'static Path> {
     SYSTEM_AUTHORITIES.into_iter().map(Path::new).find(|file| file.exists())
 }
 
-/// Where the trusted certificates come from, and the certificates.
+/// Returns a description of the truststore for error messages, and its certificates.
 fn truststore(tls: &Tls) -> Result<(String, Vec<CertificateDer<'static>>), SettingsError> {
     let source = match (&tls.authorities, &tls.inline_authorities, system_truststore()) {
         (Some(file), ..) => Source::File("ssl.truststore.location", file),
@@ -98,7 +98,7 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Setti
     if all.is_empty() { Err(wrong("the file contains no CRL".to_owned())) } else { Ok(all) }
 }
 
-/// An error of a session in words that say what to do.
+/// Describes a TLS error and, where possible, how to fix it.
 pub fn explained(error: &Error) -> String {
     use CertificateError::{Expired, ExpiredContext, UnknownIssuer};
     match error {
@@ -115,7 +115,8 @@ pub fn explained(error: &Error) -> String {
     }
 }
 
-/// The JDK's fallback for a certificate without DNS names: its most specific common name is the host name (RFC 2818).
+/// The JDK's fallback for a certificate without DNS names: its most specific common name is the host name
+/// (RFC 2818).
 fn has_common_name(der: &[u8], server_name: &ServerName<'_>) -> bool {
     let (Ok((_, certificate)), ServerName::DnsName(host)) = (X509Certificate::from_der(der), server_name)
     else {
@@ -158,7 +159,7 @@ struct BrokerVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     /// False with an empty `ssl.endpoint.identification.algorithm`.
     checks_name: bool,
-    /// Only a configured truststore without name constraints vouches for common names.
+    /// The common name fallback requires a configured truststore without name constraints.
     allows_common_name: bool,
 }
 
@@ -171,7 +172,7 @@ impl BrokerVerifier {
         let parsed_crls = parsed_crls.map_err(|error| SettingsError(format!("ssl.crl.location: {error}")))?;
         let (mut entries, mut roots) = (Vec::new(), RootCertStore::empty());
         for der in &trusted {
-            // Lists of systems have some that nobody can use.
+            // System CA bundles contain some unusable certificates.
             let Ok((_, certificate)) = X509Certificate::from_der(der) else { continue };
             if !is_ca(&certificate) || roots.add(der.clone()).is_ok() {
                 entries.push(Entry::new(der, &certificate, parsed_crls.iter().map(|(_, crl)| crl)));

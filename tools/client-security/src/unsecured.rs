@@ -14,7 +14,7 @@ use crate::settings::SettingsError;
 const PREFIX: &str = "unsecuredLogin";
 const DEFAULT_LIFETIME_SECONDS: u32 = 3600;
 
-/// What the options `unsecuredLogin*` of a login module describe.
+/// The token that the `unsecuredLogin*` options of a login module describe.
 pub(crate) struct UnsecuredLogin {
     claims: Map<String, Value>,
     extensions: Vec<(String, String)>,

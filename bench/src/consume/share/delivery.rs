@@ -11,7 +11,7 @@ use crate::stats::Interval;
 
 #[derive(Default)]
 pub struct Delivery {
-    /// Since the start of the run; `None` without records.
+    /// The arrival time since the start of the run; `None` without records.
     pub arrived_ns: Option<u64>,
     /// The sequence numbers of the verified records.
     pub numbers: Vec<(Sequence, Range<u64>)>,
@@ -25,7 +25,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Checks a record's checksum, and notes its sequence number.
+    /// Checks a record's checksum and records its sequence number.
     #[inline]
     pub fn verify(&mut self, acquired: &ShareRecord<'_>, end: &mut ConsumerEnd) -> Option<Stamp> {
         let (partition, record) = (acquired.partition.partition, acquired.record);

@@ -1,12 +1,12 @@
-//! Finds lost and duplicated records by their producers' sequence numbers. A share group delivers in any order, and may redeliver a
-//! record unless its acceptance was confirmed.
+//! Finds lost and duplicated records by their producers' sequence numbers. A share group delivers in any
+//! order, and may redeliver a record unless its acceptance was confirmed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::consume::Verification;
 
-/// Records that are numbered consecutively.
+/// Identifies a series of consecutively numbered records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence {
     pub partition: i32,
@@ -14,12 +14,12 @@ pub struct Sequence {
     pub is_aborted: bool,
 }
 
-/// The ends of ranges that do not touch, by their starts.
+/// Disjoint, non-adjacent ranges, as a map from start to exclusive end.
 #[derive(Default)]
 struct RangeSet(BTreeMap<u64, u64>);
 
 impl RangeSet {
-    /// Returns how many of the numbers were present.
+    /// Returns how many of the numbers were already present.
     fn insert(&mut self, numbers: &Range<u64>) -> u64 {
         let (mut merged, mut present) = (numbers.clone(), 0);
         while let Some((&start, &end)) =

@@ -19,8 +19,9 @@ use crate::{executor, terminal};
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Share group")]
 pub struct ShareArgs {
-    /// Consume as members of a new share group, which --group may name and which is deleted at the end. Each fetch is accepted
-    /// with a ShareAcknowledge request, and only confirmed records count. --from beginning always stops at the log end
+    /// Consume as members of a new share group, which --group may name and which is deleted at the end. Each
+    /// fetch is accepted with a ShareAcknowledge request, and only confirmed records count. --from beginning
+    /// always stops at the log end
     #[arg(long, conflicts_with_all = ["fan_out", "isolation", "connections", "partition_max_bytes"])]
     pub share: bool,
     /// Records to acquire per fetch, rounded up to the end of a batch

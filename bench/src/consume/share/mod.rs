@@ -1,7 +1,7 @@
 //! `bench consume --share`: consumers of a temporary share group, which accept every record.
 //!
 //! - `measure`: options, the group and the report; `worker`: the consumers of one core;
-//! - `delivery`: what one fetch counts for; `ledger`: lost and duplicated records, across all consumers.
+//! - `delivery`: the counts of one fetch; `tracker`: lost and duplicated records, across all consumers.
 
 mod delivery;
 mod ledger;

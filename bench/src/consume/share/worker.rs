@@ -1,4 +1,4 @@
-//! The share consumers of one core. They have common histograms, so that many consumers cost little more than one.
+//! The share consumers of one core. They share histograms, so that many consumers cost little more than one.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const TICK_NS: u64 = INTERVAL_NS / 10;
 
 type Consumer = ShareConsumer<FramedSocket>;
 
-/// What all cores have in common.
+/// The configuration and state that all cores share.
 pub struct Plan {
     pub args: ConsumeArgs,
     pub brokers: Brokers,
@@ -52,7 +52,7 @@ pub struct ShareEnd {
     pub acknowledgement: Histogram<u64>,
     /// Excludes joining and leaving the group.
     pub cpu: CpuCosts,
-    /// Whether the group has finished all records up to [`Plan::ends`].
+    /// Whether the group has finished all records up to [`Plan::end_offsets`].
     pub is_drained: bool,
     /// Whether a response with records may have been lost.
     pub has_reconnected: bool,
@@ -121,7 +121,7 @@ struct Core {
 }
 
 impl Core {
-    /// Hands over the seconds until the run is over.
+    /// Publishes intervals and measures CPU time until the run is over.
     async fn supervise(&self) -> Result<(), BenchError> {
         let args = &self.plan.args;
         let client = self.plan.brokers.client_with_retry_timeout(Duration::ZERO);
@@ -146,7 +146,7 @@ impl Core {
         Ok(())
     }
 
-    /// The interval in which an event counts that happens at `now_ns`.
+    /// Advances the timeline and returns the interval that contains `now_ns`.
     fn interval_at(&self, now_ns: u64) -> RefMut<'_, Interval> {
         self.timeline.roll(now_ns);
         self.timeline.current()
@@ -182,7 +182,7 @@ impl Core {
         }
         self.is_stopping.set(true);
         self.end.borrow_mut().has_reconnected |= consumer.reconnects() > 0;
-        // A failure shows when the group is deleted.
+        // A failure is reported when the group is deleted.
         let _ = consumer.close(&client).await;
         result
     }
@@ -214,7 +214,7 @@ impl Core {
         match stamp {
             None => consumed.unstamped += 1,
             Some(_) if self.plan.args.from == Start::Beginning => {}
-            // It was produced while the consumers joined.
+            // The record was produced before the start, while the consumers were joining.
             Some(stamp) if stamp.intended_unix_ns < self.clock.unix_ns(0) => return,
             Some(stamp) => {
                 let latency_ns = self.clock.unix_ns(arrived_ns).saturating_sub(stamp.intended_unix_ns);

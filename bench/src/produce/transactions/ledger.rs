@@ -1,4 +1,4 @@
-//! The transactions of one producer: when each is due, what the one under way has written, and how they ended.
+//! Tracks the transactions of one producer: their schedule, the progress of the open one, and their outcomes.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,14 +9,14 @@ use crate::schedule::Share;
 use crate::signal::Signal;
 use crate::stats::{Interval, new_histogram};
 
-/// What became of transactions after the warm-up.
+/// Transaction statistics, excluding the warm-up.
 #[derive(Debug, Clone)]
 pub struct TransactionsEnd {
     pub committed: u64,
     pub aborted: u64,
-    /// From the beginning of each until all its records were acknowledged.
+    /// Time from the start of a transaction until all its records are acknowledged.
     pub writing: Histogram<u64>,
-    /// From the request to end it until that was answered.
+    /// Latency of the EndTxn request.
     pub ending: Histogram<u64>,
 }
 
@@ -27,7 +27,6 @@ impl Default for TransactionsEnd {
 }
 
 impl TransactionsEnd {
-    /// Adds another producer's.
     pub fn add(&mut self, other: &TransactionsEnd) {
         self.committed += other.committed;
         self.aborted += other.aborted;
@@ -36,7 +35,7 @@ impl TransactionsEnd {
     }
 }
 
-/// What the transaction under way has written.
+/// The progress of the open transaction.
 #[derive(Debug, Default)]
 pub struct Written {
     /// Records that have not been acknowledged.
@@ -46,23 +45,22 @@ pub struct Written {
     wire_bytes: u64,
 }
 
-/// See the module.
+/// The transaction state of one producer, which has at most one open transaction.
 pub struct Ledger {
-    /// Each transaction is a record of this feed.
+    /// Schedules the transactions, treating each as one record.
     feed: RefCell<Feed>,
-    /// Records in each.
+    /// Records per transaction.
     records: u64,
-    /// When the one under way was meant to begin, since the start of the run.
+    /// The intended start time of the open transaction, since the start of the run.
     begun_ns: Cell<u64>,
     written: RefCell<Written>,
-    /// Raised when all its records are acknowledged.
+    /// Notified when all records of the open transaction are acknowledged.
     pub is_written: Signal,
-    /// How those ended that count.
     pub end: RefCell<TransactionsEnd>,
 }
 
 impl Ledger {
-    /// Transactions of so many records; none has begun.
+    /// `records` is the number of records per transaction.
     pub fn new(records: u32) -> Ledger {
         Ledger {
             feed: RefCell::new(Feed::new(Share::new(1, vec![0]))),
@@ -74,7 +72,7 @@ impl Ledger {
         }
     }
 
-    /// The transaction that is due at `now_ns`, if one is.
+    /// Starts the next transaction if it is due at `now_ns`.
     pub fn next(&self, pace: &Pace, now_ns: u64) -> Next {
         let mut feed = self.feed.borrow_mut();
         let next = feed.next(pace, now_ns, |_| 1, false);
@@ -85,17 +83,17 @@ impl Ledger {
         next
     }
 
-    /// Which records of the producer belong to a transaction, by their places in its schedule.
+    /// The indexes of a transaction's records among all records of the producer.
     pub fn records_of(&self, transaction: &Batch) -> std::ops::Range<u64> {
         transaction.first * self.records..(transaction.first + 1) * self.records
     }
 
-    /// When the transaction under way was meant to begin, since the start of the run.
+    /// The intended start time of the open transaction, since the start of the run.
     pub fn begun_ns(&self) -> u64 {
         self.begun_ns.get()
     }
 
-    /// A batch of the transaction under way is acknowledged.
+    /// Counts an acknowledged batch of the open transaction.
     pub fn acknowledged(&self, records: u32, payload_bytes: u64, wire_bytes: usize) {
         let mut written = self.written.borrow_mut();
         written.left -= u64::from(records);
@@ -107,7 +105,7 @@ impl Ledger {
         }
     }
 
-    /// The transaction under way has ended: counts what it has written.
+    /// Completes the open transaction and adds its counts to `interval`.
     pub fn settle(&self, transaction: &Batch, interval: &mut Interval) {
         self.feed.borrow_mut().settle(transaction);
         let Written { batches, payload_bytes, wire_bytes, .. } = self.written.take();
@@ -122,14 +120,14 @@ impl Ledger {
         self.records * self.feed.borrow().backlog(pace, now_ns)
     }
 
-    /// Records of transactions that were to begin and have not ended.
+    /// Records of scheduled or started transactions that have not ended.
     pub fn unfinished(&self, pace: &Pace) -> u64 {
         let feed = self.feed.borrow();
         let all = match pace {
             Pace::Open { schedule, .. } => schedule.total(),
             Pace::Closed { .. } | Pace::Granted { .. } => feed.taken(),
         };
-        // Of a run that was cut short, more may have ended than were due at its end.
+        // After an interrupt, more transactions may have ended than the shortened schedule contains.
         self.records * all.saturating_sub(feed.written())
     }
 

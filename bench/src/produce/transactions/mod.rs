@@ -1,10 +1,10 @@
-//! Producers that write in transactions, and measure how long each takes from its beginning until it is committed.
+//! Transactional producers, which measure the latency from the start of each transaction to its commit.
 //!
-//! | file | owns |
+//! | module | contents |
 //! |---|---|
-//! | `ledger` | when each transaction is due, what it has written, how it ended |
-//! | `numbering` | what records are called, so that readers can tell that they get exactly the committed ones |
-//! | `write` | a transaction's way from its beginning to its end |
+//! | `tracker` | the schedule, progress and outcomes of transactions |
+//! | `numbering` | sequence numbers that let consumers verify that they receive exactly the committed records |
+//! | `writer` | the steps of a transaction |
 
 mod ledger;
 mod numbering;
@@ -25,7 +25,8 @@ pub const TRANSACTIONAL: i16 = 1 << 4;
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Transactions")]
 pub struct TransactionArgs {
-    /// Produce in transactions, one at a time per producer. Latency is measured from the scheduled start of a transaction to its commit
+    /// Produce in transactions, one at a time per producer. Latency is measured from the scheduled start of a
+    /// transaction to its commit
     #[arg(long)]
     pub transactional: bool,
     /// Number of records per transaction
@@ -37,13 +38,14 @@ pub struct TransactionArgs {
     /// Percentage of transactions to abort
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "transactional", value_parser = parse_percent)]
     pub abort_percent: f64,
-    /// Prefix of the transactional ids (PREFIX-0, PREFIX-1, ...). Reusing an id aborts any transaction that an earlier run left open
+    /// Prefix of the transactional ids (PREFIX-0, PREFIX-1, ...). Reusing an id aborts any transaction that
+    /// an earlier run left open
     #[arg(long, value_name = "PREFIX", default_value = "bench", requires = "transactional")]
     pub transactional_id: String,
 }
 
 impl TransactionArgs {
-    /// The options as a report shows them; none without transactions.
+    /// The settings for the report; empty without transactions.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         if !self.transactional {
             return Vec::new();
@@ -64,7 +66,7 @@ fn parse_percent(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "expected a percentage from 0 to 100".to_owned())
 }
 
-/// Whether a producer's `nth` transaction is one of those that are aborted, which lie at even distances.
+/// Whether to abort a producer's `nth` transaction. Aborts are evenly spaced.
 fn is_aborted(nth: u64, percent: f64) -> bool {
     let aborted_before = |nth: u64| (nth as f64 * percent / 100.0) as u64;
     aborted_before(nth + 1) > aborted_before(nth)

@@ -1,27 +1,28 @@
-//! What the records of a partition are called: those of aborted transactions are counted by themselves, so that readers of committed ones find no gap.
+//! The sequence numbers in the stamps of a partition. Aborted records are numbered separately, so that
+//! `read_committed` consumers see no gaps.
 
-/// The records that a partition has of each outcome.
+/// The number of committed and aborted records of one producer in a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Numbering {
-    /// Whether the transaction under way will be aborted.
+    /// Whether the open transaction will be aborted.
     pub is_aborted: bool,
     committed: u64,
     aborted: u64,
 }
 
 impl Numbering {
-    /// The number of the partition's `nth` record, which is of the transaction under way.
+    /// The sequence number of the partition's `nth` record, which must belong to the open transaction.
     #[inline]
     pub fn number(&self, nth: u64) -> u64 {
         nth - if self.is_aborted { self.committed } else { self.aborted }
     }
 
-    /// The transaction under way has ended, with so many records here.
+    /// Completes the open transaction, which wrote `records` records to this partition.
     pub fn settle(&mut self, records: u64) {
         *if self.is_aborted { &mut self.aborted } else { &mut self.committed } += records;
     }
 
-    /// Records that readers of committed ones must find.
+    /// The number of records that a `read_committed` consumer must receive.
     pub fn committed(&self) -> u64 {
         self.committed
     }

@@ -1,4 +1,4 @@
-//! A producer's transactions, one after the other: begin, write, end.
+//! Runs a producer's transactions sequentially: add partitions, produce, and commit or abort.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,13 +14,14 @@ use crate::client::TransactionalProducer;
 use crate::error::{BenchError, counted_name};
 use crate::signal::Signal;
 
-/// An interrupted run is noticed within this time.
+/// The maximum delay before an interrupt is noticed.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A partition of a transaction: its place among the worker's, and how many records it gets.
+/// An index into the worker's partitions, and the number of records that a transaction writes to that
+/// partition.
 type Grant = (usize, u64);
 
-/// What became of a transaction; times are since the start of the run.
+/// The outcome and timestamps of a transaction, since the start of the run.
 struct Steps {
     is_aborted: bool,
     began_ns: u64,
@@ -28,7 +29,7 @@ struct Steps {
     ending_ns: u64,
 }
 
-/// Writes transactions until none is due any more. `wake` has the worker's connections look for what they can send.
+/// Runs transactions until the schedule ends. `wake` notifies the worker's senders of new records.
 pub async fn write_all(
     worker: Rc<Worker>,
     mut producer: TransactionalProducer,
@@ -80,7 +81,7 @@ async fn write_one(
 }
 
 impl Worker {
-    /// How many of some records of the producer's schedule go to which partition.
+    /// Divides a range of the producer's records among the partitions.
     fn deal(&self, records: Range<u64>) -> Vec<Grant> {
         let slots = self.slots.borrow();
         let count =
@@ -93,7 +94,7 @@ impl Worker {
         grants.iter().map(|(slot, _)| slots[*slot].partition).collect()
     }
 
-    /// Lets the records of a transaction go.
+    /// Releases the records of a transaction for sending.
     fn grant(&self, grants: &[Grant], is_aborted: bool) {
         let (mut slots, mut places) = (self.slots.borrow_mut(), self.places.borrow_mut());
         for (number, records) in grants {
@@ -104,7 +105,7 @@ impl Worker {
         }
     }
 
-    /// A transaction has ended just now.
+    /// Records the statistics of a transaction that has just ended.
     fn settle(&self, ledger: &Ledger, transaction: &Batch, grants: &[Grant], steps: &Steps) {
         let now = self.clock.now_ns();
         let mut current = self.interval_at(now);
@@ -124,7 +125,7 @@ impl Worker {
         }
     }
 
-    /// The next transaction is written by this producer.
+    /// Sets the producer id and epoch for the next transaction. A change resets the sequence numbers.
     fn begin_epoch(&self, producer: (i64, i16)) {
         if self.producer.replace(Some(producer)) != Some(producer) {
             self.slots.borrow_mut().iter_mut().for_each(|slot| slot.feed.restart_sequence());

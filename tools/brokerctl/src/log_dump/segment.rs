@@ -1,4 +1,4 @@
-//! Segment files: one batch after another, from the file's start to its end or to the first bytes that are no batch.
+//! Dumps a segment file batch by batch, and reports the ranges that hold no valid batch.
 
 use std::{
     io::{self, BufReader, Read, Seek, Write},
@@ -15,10 +15,10 @@ use super::{
     line::{BatchLine, Line, RecordLine},
 };
 
-/// Plain bytes of one batch that a dump will hold.
+/// Limit on the decompressed size of one batch.
 const MAX_PLAIN_BYTES: usize = 1 << 30;
 
-/// Prints a segment; false if it is damaged.
+/// Prints a segment. Returns false if it is damaged.
 pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<bool, LogDumpError> {
     let read_error = |source| LogDumpError::Read { path: path.to_owned(), source };
     let name = path.display().to_string();
@@ -27,7 +27,7 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let (mut batches, mut records, mut sound) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
     let is_recycled = may_have_old_bytes(path).map_err(read_error)?;
-    // After the last intact batch: the length of a corrupt one may skip others.
+    // The search for a valid batch never trusts the length of a corrupt one, which may span other batches.
     let mut search_from = 0;
     loop {
         let position = reader.position;
@@ -37,11 +37,12 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
         };
         let found = reader.next().map_err(read_error)?;
         let is_old = is_recycled && found.breaks_off(next_offset);
-        // In a log's own segment, old bytes are no damage, and their records may look like batches.
+        // In a live segment, leftover data is not damage. It is not searched, because its records may look
+        // like batches.
         let may_be_hole =
             if is_old { kind_of(path).is_none() } else { matches!(found, Found::NoBatch { .. }) };
         if may_be_hole && reader.skip_damage(search_from, next_offset).map_err(read_error)? {
-            // Otherwise a running broker has just written it.
+            // If the position is unchanged, a running broker has just written the batch.
             if reader.position != position {
                 damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
             }
@@ -94,7 +95,7 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     Ok(sound)
 }
 
-/// Whether this is the last segment of a partition that writes new segments over deleted ones.
+/// Whether this is the last segment of a partition that recycles deleted segment files.
 fn may_have_old_bytes(path: &Path) -> io::Result<bool> {
     if !path.with_file_name("recycled").exists() {
         return Ok(false);
@@ -126,20 +127,19 @@ fn print_records(batch: &BatchView<'_>, output: &mut Output<'_, impl Write>) -> 
     Ok(())
 }
 
-/// What stands at a reader's position.
+/// The contents of a segment at the reader's position.
 pub(super) enum Found {
-    /// A whole batch; its contents have not been checked.
+    /// A complete batch that has not been validated.
     Batch(Vec<u8>),
-    /// Bytes that are no batch.
+    /// Bytes that cannot be parsed as a batch.
     NoBatch { reason: BatchError, rest: u64 },
     /// Zeros up to the end of the file: segments are written in whole blocks.
     Zeros(u64),
-    /// The end of the file.
     End,
 }
 
 impl Found {
-    /// Whether this is something else than a batch from this offset on, or the end.
+    /// Whether this is unparsable data or a batch that starts before `next_offset`.
     fn breaks_off(&self, next_offset: i64) -> bool {
         match self {
             Found::Batch(bytes) => {
@@ -155,7 +155,7 @@ impl Found {
 pub(super) struct SegmentReader {
     file: BufReader<SegmentFile>,
     len: u64,
-    /// Where the next batch starts, in bytes.
+    /// Byte position of the next batch.
     pub(super) position: u64,
 }
 
@@ -193,8 +193,8 @@ impl SegmentReader {
         Ok(Found::Batch(bytes))
     }
 
-    /// Moves to the first batch from position `from` on that has a valid checksum and does not precede `offset`.
-    /// Returns false if there is none.
+    /// Moves to the first batch from position `from` on that has a valid checksum and does not precede
+    /// `offset`. Returns false if there is none.
     fn skip_damage(&mut self, from: u64, offset: i64) -> io::Result<bool> {
         const WINDOW_BYTES: usize = 1 << 20;
         // A segment spans at most this many offsets.

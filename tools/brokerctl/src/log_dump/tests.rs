@@ -1,4 +1,4 @@
-//! Dumps of files that the tests write.
+//! Tests of the log dump, on generated segment and index files.
 
 use std::{fs, path::Path};
 
@@ -21,7 +21,7 @@ fn batch(base_offset: i64, compression: Compression) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// A partition of two segments with indexes: offsets 0-3 and 10-11.
+/// Writes a partition of two segments, with offsets 0-3 and 10-11. The first has indexes.
 fn partition(directory: &Path) {
     fs::create_dir_all(directory).unwrap();
     let first = batch(0, Compression::None);
@@ -61,7 +61,7 @@ fn a_dump_continues_after_holes() {
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("00000000000000000000.log.damaged.lost");
     let batches = [2, 10, 20].map(|offset| batch(offset, Compression::None));
-    // The first header lies across two reads.
+    // The first header straddles two read windows.
     fs::write(&path, [vec![0; (1 << 20) - 5], batches.join(&[0; 5000][..])].concat()).unwrap();
     let (text, result) = dumped(&args(&path));
     assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{result:?}");
@@ -190,7 +190,7 @@ fn index_entries_that_point_at_no_batch_are_damage() {
     let mut bytes = fs::read(&path).unwrap();
     bytes.extend([0; 64]);
     fs::write(&path, &bytes).unwrap();
-    dumped(&args(&path)).1.expect("preallocated room is no damage");
+    dumped(&args(&path)).1.expect("preallocated space is not damage");
     bytes[7] ^= 1;
     fs::write(&path, &bytes).unwrap();
     let (text, result) = dumped(&args(&path));
@@ -210,7 +210,8 @@ fn transaction_markers_say_what_they_decide() {
     assert!(text.contains("endTxnMarker: ABORT coordinatorEpoch: 5"), "{text}");
 }
 
-/// A segment in which producer 9's transaction was aborted at offset 2 and producer 8's committed at 3, and an index of aborted ones.
+/// Writes a transaction index of `entries`, and a segment in which producer 9 aborts at offset 2 and producer
+/// 8 commits at offset 3.
 fn aborted_partition(directory: &Path, entries: &[(i16, [i64; 4])]) {
     let marker = |producer_id, committed, offset| {
         let marker = EndTxnMarker { committed, coordinator_epoch: 5 };
@@ -289,6 +290,6 @@ fn old_bytes_are_no_damage_in_the_last_segment_of_a_partition_that_recycles() {
             "{text}"
         );
         fs::write(data.path().join("00000000000000000012.log"), "").unwrap();
-        assert!(dumped(&args(data.path())).1.is_err(), "a closed segment was cut to its size");
+        assert!(dumped(&args(data.path())).1.is_err(), "a closed segment has no leftover data");
     }
 }

@@ -1,10 +1,10 @@
-//! What the `brokerctl` process prints when a secret or a control character is where it does not belong.
+//! Tests that `brokerctl` redacts misplaced secrets and escapes control characters in its output.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-/// Standard output and standard error. No command gets as far as connecting.
+/// Runs `brokerctl` and returns its standard output and standard error. No command gets as far as connecting.
 fn printed(dir: &Path, line: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_brokerctl"));
     command.args(line.split(' ')).current_dir(dir).env_clear().env("BROKERCTL_PROFILES", "profiles.toml");

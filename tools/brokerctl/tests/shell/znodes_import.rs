@@ -1,4 +1,4 @@
-//! What `brokerctl znodes import` prints to standard error.
+//! Tests of the warnings that `brokerctl znodes import` prints to standard error.
 
 use std::io::Write;
 use std::net::TcpListener;
