@@ -10,8 +10,9 @@ from programs import PROGRAMS, SMALL_BROKER, output, run
 
 from broker import Broker
 
-# A line is executed only if it consists of these programs.
-EXECUTABLE = {*PROGRAMS, "curl", "echo", "printf", "seq", "grep", "jq", "tee", "wc", "head"}
+# A line is executed only if it consists of these programs, and not of filters alone, whose input may not exist.
+FILTERS = {"grep", "jq", "tee", "wc", "head"}
+EXECUTABLE = {*PROGRAMS, *FILTERS, "curl", "echo", "printf", "seq"}
 # Commands that are only parsed: they do not end, take long, or use other servers or the machine's state.
 NOT_EXECUTED = re.compile(r"^broker(?! .*--(check|print-config))( |$)|^bench |^brokerctl (dev|disk|migrate|profile|quorum recover|znodes (watch|import))\b|--follow"
                           r"|^brokerctl .*(-b|--bootstrap|--zookeeper|--profile|--command-config)\b")
@@ -80,7 +81,9 @@ def is_executable(line: list[str]) -> bool:
         is_other_address = re.search(r"://|\w:\d+$", word) and not SCRATCH_ADDRESS.match(word)
         if leaves_directory or is_other_address or "$" in word or (is_operator(word) and word not in ("|", ">", "<")):
             return False
-    return all(command[0] in EXECUTABLE and not NOT_EXECUTED.search(" ".join(command)) for command in simple_commands(line))
+    commands = simple_commands(line)
+    names = {command[0] for command in commands}
+    return names <= EXECUTABLE and not names <= FILTERS and not any(NOT_EXECUTED.search(" ".join(command)) for command in commands)
 
 
 def start_broker() -> Broker:
